@@ -7,7 +7,6 @@ import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {asNobody} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'attr', 'zstd'] as const;
 
@@ -69,8 +68,6 @@ nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 	);
 	t.is((await daemon.hfs('restore', kept, '--delete', '--yes')).exitCode, 0);
 	t.is(await describeTree(daemon), modified, 'the safety backup undoes the restore');
-	const leftovers = await daemon.shell('find "$1" -name ".hekafs-restore*"');
-	t.is(leftovers.stdout, '');
 });
 
 nativeTest(NEEDS, 'tar.gz and tar archives restore completely', async t => {
@@ -94,7 +91,7 @@ nativeTest(
 		const file = path.join(daemon.directory, 'all.tar.zst');
 		t.is((await daemon.hfs('backup', file)).exitCode, 0);
 		const before = await describeTree(daemon);
-		await daemon.shell('cd "$1" && for i in $(seq 150); do echo $i > many$i; done');
+		await daemon.shell('cd "$1" && for i in $(seq 3); do echo $i > many$i; done');
 		const many = path.join(daemon.directory, 'many.tar.zst');
 		t.is((await daemon.hfs('backup', many)).exitCode, 0);
 		const fullArchive = await describeTree(daemon);
@@ -104,23 +101,56 @@ nativeTest(
 		const [program, ...args] = restore;
 		const child = spawn(program!, args, {stdio: 'ignore'});
 		const closed = new Promise(resolve => child.once('close', resolve));
-		// Polls the backing filesystem from this process, because the restore could finish while a shell starts.
-		await waitFor(() => readdirSync(daemon.backing).some(name => name.includes('many')), {
-			intervalMs: 5,
-			what: 'the restore is in progress',
-		});
-		child.kill('SIGKILL');
-		await closed;
+		await daemon.pauseAt(
+			'commit:staged',
+			async () => closed,
+			async () => {
+				child.kill('SIGKILL');
+				await closed;
+			},
+		);
 		const unpacked = (): string[] =>
 			readdirSync(daemon.directory).filter(name => name.startsWith(`hekafs-restore-${child.pid}-`));
 		t.is(unpacked().length, 1, 'a killed restore leaves its unpacked files');
 		const again = await daemon.exec(restore);
 		t.is(again.exitCode, 0, again.stderr);
+		t.regex(again.stdout, /^3 to create/m, 'the killed restore has changed nothing');
 		t.deepEqual(unpacked(), [], 'the next restore removes them');
 		t.is((await daemon.shell('cat "$1"/extra && rm "$1"/extra')).exitCode, 0);
 		t.is(await describeTree(daemon), fullArchive);
 		t.is((await daemon.hfs('restore', file, '--delete', '--yes')).exitCode, 0);
 		t.is(await describeTree(daemon), before);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'restore skips the paths that change after its scan, and follows no new symlink',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await daemon.start();
+		const sh = async (script: string): Promise<string> => {
+			const {exitCode, stdout, stderr} = await daemon.shell(`set -e; cd "$1"; ${script}`);
+			t.is(exitCode, 0, stderr);
+			return stdout;
+		};
+		const [file, outside] = [path.join(daemon.directory, 'all.tar'), path.join(daemon.directory, 'outside')];
+		await sh(`mkdir ${outside} swapped retyped made
+		for f in swapped/grün made/f created written renamed calm; do echo archived >$f; done; ln swapped/grün zlink`);
+		t.is((await daemon.hfs('backup', file)).exitCode, 0);
+		await sh('rm -r ./*; mkdir swapped gone; touch retyped written renamed calm extra gone/f');
+		const restored = await daemon.pauseAt(
+			'commit:staged',
+			async () => daemon.hfs('restore', file, '--delete', '--yes'),
+			async () =>
+				sh(`rm -r swapped gone; ln -s ${outside} swapped; mkdir made
+				for f in made/f created written new retyped extra; do echo theirs >$f; done; mv new renamed`),
+		);
+		t.is(restored.exitCode, 3, restored.stderr);
+		t.regex(restored.stdout, /^skip.*swapped\/grün/im);
+		t.deepEqual(readdirSync(outside), []);
+		t.is(await sh('cat made/f created written renamed retyped extra'), 'theirs\n'.repeat(6));
+		t.is(await sh('cat calm zlink'), 'archived\n'.repeat(2));
 	},
 );
 

@@ -94,7 +94,6 @@ nativeTest(
 				writeExclusive: async () =>
 					backing.call('writeExclusive', [FILE, Buffer.from('refused'), 0o600], CALL_OPTIONS),
 				mkdir: async () => backing.call('mkdir', [FILE, 0o700], CALL_OPTIONS),
-				symlink: async () => backing.call('symlink', ['refused', FILE], CALL_OPTIONS),
 			};
 			for (const [name, attempt] of Object.entries(attempts)) {
 				const refused = await t.throwsAsync(attempt(), {instanceOf: HekafsError}, name);

@@ -48,6 +48,11 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		locks: 'List the file locks on all nodes',
 		'support-bundle': 'Collect diagnostics for a bug report',
 	},
+	'Change several files at once:': {
+		apply: 'Deploy a directory or an archive as one change',
+		edit: 'Edit files, and save them as one change',
+		undo: 'Revert one apply or edit',
+	},
 	'Track and restore files:': {
 		log: 'Show who changed what, and when',
 		history: 'List the versions of a file',

@@ -7,10 +7,12 @@ import {resolveRunDirectory} from '../daemon/settings/config-sources.ts';
 import {parsePath} from '../daemon/settings/config-values.ts';
 import {controlSocketPath} from '../daemon/settings/config.ts';
 import {VERSION} from '../system/version.ts';
+import {registerApply, registerUndo} from './files/apply.ts';
 import {registerBackup} from './files/backup.ts';
 import {registerCompletion, registerNodeNames} from './completion.ts';
 import {type RegisterCommand, type CommandContext} from './context.ts';
 import {registerDiff} from './files/diff.ts';
+import {registerEdit} from './files/edit.ts';
 import {addDoctor} from './inspect/doctor.ts';
 import {
 	registerHeal,
@@ -86,6 +88,9 @@ const COMMANDS: readonly RegisterCommand[] = [
 	registerPlugins,
 	addValidate,
 	registerLocks,
+	registerApply,
+	registerEdit,
+	registerUndo,
 	registerLog,
 	registerHistory,
 	registerShow,

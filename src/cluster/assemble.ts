@@ -8,6 +8,7 @@ import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {PeerClient} from './api/peer-client.ts';
 import {Reporter} from './api/reporter.ts';
 import {type RouteHandlers} from './api/routes.ts';
+import {createHookReporter} from './hook-reports.ts';
 import {MachineService} from './identity/service.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {Plugins, type PluginsOptions} from './daemon-plugins.ts';
@@ -19,7 +20,7 @@ import {withReachHandler} from './api/reach.ts';
 
 /** Dependencies of `assembleCluster`. */
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
-	readonly settings: Omit<PluginsOptions, 'node' | 'root' | 'overlay' | 'changed' | 'log'> & {
+	readonly settings: Omit<PluginsOptions, 'node' | 'barriers' | 'root' | 'overlay' | 'changed' | 'log'> & {
 		readonly peerPort: number;
 		readonly pageChanges: PageSourceOptions['changes'];
 	};
@@ -74,6 +75,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 	const plugins: Plugins = new Plugins({
 		...settings,
 		node,
+		barriers: store.barriers,
 		root: () => node.current?.path,
 		overlay: getOverlay,
 		changed: () => reporter.publish(),
@@ -91,6 +93,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		invalidateLeases,
 		plugins,
 		mountpoint,
+		transactions: store.transactions,
 		reloader: dependencies.reloader,
 		members: () => discovery.members(),
 		volfile: set => gluster.volfile(set),
@@ -103,6 +106,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		machine,
 		snapshots,
 		quiescer: store.quiescer,
+		deployments: createHookReporter(node.self, () => discovery.members(), dependencies.client, plugins),
 		report,
 		contacts: () => discovery.listContacts(),
 		metrics: async () => reporter.metrics(),

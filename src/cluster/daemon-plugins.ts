@@ -2,9 +2,22 @@
  * Connects validators and hooks to the daemon: the overlay requests validation, the journal reports changes, and the
  * plugin folder is polled.
  */
-import {join} from 'node:path';
+import {readFile} from 'node:fs/promises';
+import {dirname, join} from 'node:path';
+import {type CommitHookResults, CommitResults} from '../overlay/plugins/commit-results.ts';
+import {decodePath} from '../overlay/plugins/hook-schedule.ts';
+import {prepareValidatorUser} from '../overlay/plugins/validator-user.ts';
+import {BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
+import {ResolvedPath} from '../system/backing/beneath.ts';
 import {describeError} from '../system/errors.ts';
-import {type BytePath, getParentPath, pathToBytes, toBytePath} from '../system/util/byte-path.ts';
+import {O} from '../system/posix/files.ts';
+import {
+	type BytePath,
+	getParentPath,
+	pathToBytes,
+	toBytePath,
+	assumeBytePath,
+} from '../system/util/byte-path.ts';
 import {compileGlobs} from '../system/util/globs.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
@@ -42,6 +55,7 @@ interface DaemonHooksOptions {
 	readonly state: string;
 	readonly mountpoint: string;
 	readonly node: ControllerState;
+	readonly barriers: Pick<BarrierWatcher, 'isBarred'>;
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
@@ -52,6 +66,7 @@ const SUBTREE_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'excha
 
 /** Scans the tree for changes and passes the result to the hooks. */
 class DaemonHooks {
+	readonly commits = new CommitResults();
 	readonly #options: DaemonHooksOptions;
 	readonly #hooks: Hooks;
 	readonly #reader = new HookTreeReader();
@@ -112,6 +127,7 @@ class DaemonHooks {
 	onRecords(records: readonly JournalRecord[]): void {
 		for (const {operation, inodes} of records)
 			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#needsScan = true;
+		if (this.all.length > 0 && this.commits.addRecords(records)) this.#needsScan = true;
 		if (this.all.length === 0 || this.#needsScan) return;
 		this.#needsScan = records.some(
 			({errno, operation, path, to}) =>
@@ -170,7 +186,7 @@ class DaemonHooks {
 	}
 
 	async #tick(): Promise<void> {
-		const {node, log, mountpoint} = this.#options;
+		const {node, log, mountpoint, barriers} = this.#options;
 		const mount = node.current;
 		const backing = mount?.backingFor('plugins');
 		const nowMs = performance.now();
@@ -180,17 +196,25 @@ class DaemonHooks {
 		// listed.
 		this.#needsScan = false;
 		this.#healEpoch = node.ports.gate.healEpoch;
+		const {revision} = this.commits;
 		try {
 			const {stamps, files, linked, overflow} = await scanTree(
 				this.#hooks.patterns,
 				this.#reader.bind(backing, mountpoint),
 			);
-			// Discard the scan if the mount was abandoned in the meantime.
-			if (this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
+			// A pattern that begins with a wildcard can reach any top-level directory.
+			const reached = [
+				...this.#hooks.patterns.map(each => (/^[\w.-]+(\/|$)/.test(each) ? assumeBytePath(each) : undefined)),
+				...linked,
+			];
+			const isPartial = (await barriers.isBarred(reached)) || revision !== this.commits.revision;
+			// Discard the scan if it overlaps with a transaction, or the mount was abandoned in the meantime.
+			if (!isPartial && this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
 				// A change of a new link's target was ignored during the scan.
 				if ([...linked].some(path => !this.#linked.has(path))) this.#needsScan = true;
 				this.#linked = linked;
 				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
+				this.commits.recordScan(this.all, files);
 				this.#hooks.recordScan(stamps, performance.now(), replaced);
 			} else this.#needsScan = true;
 			this.#setProblem(
@@ -392,6 +416,32 @@ export class Plugins implements Validation {
 	async dryRun(path: string, content: Uint8Array): Promise<readonly DryRunResult[]> {
 		await this.#loaded;
 		return this.#validators.dryRun(path, content, this.#options.root() ?? '');
+	}
+
+	/**
+	 * Validates files of a proposed tree, and applies `--validator-failure`. Logs and counts nothing.
+	 * @param root A copy of the tree, alone in a private directory, to which the validators' group gets access.
+	 * @throws The system error.
+	 */
+	async *checkTree(
+		root: string,
+		paths: readonly BytePath[],
+	): AsyncGenerator<DryRunResult & {readonly path: BytePath}> {
+		const {validatorUser, validatorFailure} = this.#options;
+		await this.#loaded;
+		await prepareValidatorUser(validatorUser, {path: dirname(root), holdsMounts: true});
+		for (const path of paths) {
+			using file = new ResolvedPath(root, pathToBytes(path));
+			const content = await readFile(file.full, {flag: O.RDONLY | O.NOFOLLOW | O.NONBLOCK});
+			for (const each of await this.#validators.dryRun(decodePath(path), content, root))
+				if (each.result === 'rejected' || (each.result === 'failed' && validatorFailure === 'refuse'))
+					yield {...each, path};
+		}
+	}
+
+	/** Returns the results of the hooks that a transaction has triggered so far. */
+	getHookResults(id: string): CommitHookResults {
+		return this.#hooks.commits.get(id) ?? {isComplete: !this.hasHooks, results: []};
 	}
 
 	#recordInJournal(write: RejectedWrite): void {

@@ -25,6 +25,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {formatLineageId, type Server} from '../membership/server-set.ts';
 import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
+import {groupBy} from '../system/util/group-by.ts';
 import {createPauseHook} from '../system/util/pause-point.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {notJoinedReason} from '../cluster/trust/context.ts';
@@ -191,8 +192,13 @@ export class Components {
 
 	/** A node has changed the tree. See `JournalOptions.onRecords`. */
 	#onRecords(from: NodeUuid, records: readonly JournalRecord[], areNew: boolean): void {
-		if (from === this.node.self) this.inotifyReplay.addLocalRecords(records);
-		else if (areNew) this.inotifyReplay.addRemoteRecords(records);
+		// A transaction bypasses the overlay, so its own node needs the events too.
+		const byOverlay = groupBy(
+			records,
+			({transaction}) => from === this.node.self && transaction === undefined,
+		);
+		if (byOverlay.has(true)) this.inotifyReplay.addLocalRecords(byOverlay.get(true)!);
+		if (areNew) this.inotifyReplay.addRemoteRecords(byOverlay.get(false) ?? []);
 		this.cluster.plugins.onRecords(records);
 		this.repair.trackRecords(records);
 		this.cluster.reporter.publish();

@@ -192,7 +192,11 @@ const suspend = async (
 ): ReturnType<Daemon['suspend']> => {
 	const {current} = node;
 	const canSuspend = (): boolean =>
-		node.current === current && node.ports.gate.state === 'open' && !node.busy && !node.changing;
+		node.current === current &&
+		node.ports.gate.state === 'open' &&
+		!node.busy &&
+		!node.changing &&
+		!store.transactions.isBusy;
 	if (current === undefined || !canSuspend()) throw busyError();
 	await Promise.all([store.journal.flush(), store.history.flush()]);
 	const overlayHandover = await overlay.suspend(SUSPEND_TIMEOUT_MS);
@@ -225,6 +229,7 @@ const stop = async (
 	const {node, loop, gluster, discovery, store, repair, cluster, inotifyReplay} = components;
 	await stopComponents(log, {
 		'the UUID watcher': () => identity.stop(),
+		'the transactions': () => store.transactions.stop(),
 		'the hooks': () => cluster.plugins.stopHooks(),
 		'inotify replay': () => inotifyReplay.stop(),
 		'status reporting': () => cluster.reporter.stop(),
@@ -306,6 +311,7 @@ export const startDaemon = async (
 	cluster.plugins.start();
 	store.journal.start();
 	store.history.start();
+	store.transactions.start();
 	cluster.reporter.start();
 	stack.release();
 	const identity = new UuidWatcher(

@@ -6,18 +6,10 @@ import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 
-interface EntryBase {
-	/** Relative to the root, separated by `/`. */
-	readonly path: string;
-	/** Default: 0. */
-	readonly uid?: number;
-	readonly gid?: number;
-}
-
-export type InitialFile =
-	| (EntryBase & {readonly kind: 'dir'; readonly mode: number})
-	| (EntryBase & {readonly kind: 'file'; readonly mode: number; readonly content: string | Uint8Array})
-	| (EntryBase & {readonly kind: 'symlink'; readonly target: string});
+/** `path` is relative to the root, and separated by `/`. */
+export type InitialFile = {readonly path: string; readonly mode: number} & (
+	{readonly kind: 'dir'} | {readonly kind: 'file'; readonly content: string}
+);
 
 export interface InitialTreeOptions {
 	/** Undefined for a local directory. */

@@ -25,15 +25,11 @@ import {type ServerSet} from '../membership/server-set.ts';
 /** The file operations that heal/ performs in a mount. */
 export type MetadataStore = Pick<
 	BackingCalls,
-	| 'chown'
-	| 'createFiles'
 	| 'readFilesCached'
 	| 'listCached'
 	| 'mkdir'
-	| 'renameNoReplace'
 	| 'readCached'
 	| 'remove'
-	| 'symlink'
 	| 'tryLock'
 	| 'unlock'
 	| 'writeAtomic'
@@ -54,8 +50,6 @@ export const INTERNAL_METADATA = {
 	 * Exists while nodes reclaim their locks after a change of the server set; see src/overlay/locks/grace-period.ts.
 	 */
 	keepLocks: '.hekafs/keep-locks',
-	staging: '.hekafs/staging',
-	init: '.hekafs/init',
 	quarantine: '.hekafs/quarantine',
 } as const;
 

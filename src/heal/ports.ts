@@ -45,7 +45,9 @@ export interface GenerationMount {
 			| 'member-lock'
 			| 'plugins'
 			| 'quarantine'
-			| 'repair',
+			| 'repair'
+			| 'barrier'
+			| 'transaction',
 	): Backing;
 	/**
 	 * Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond.

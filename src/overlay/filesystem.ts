@@ -4,6 +4,8 @@ import {OPCODE} from '../fuse/wire/abi.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {close} from '../system/posix/files.ts';
 import {F} from '../system/posix/locks.ts';
+import {S_IFDIR} from '../system/posix/statx.ts';
+import {withBarriers} from './stages/wait-at-barriers.ts';
 import {ValidatorClient, type ValidationMessage} from './validation/validator-client.ts';
 import {HandleReopener} from './reopen-handles.ts';
 import {BrickConnections} from './locks/brick-connections.ts';
@@ -59,6 +61,8 @@ export interface FilesystemOptions {
 	readonly writeWaitMs: number;
 	/** Whether another thread has already replied to this thread's current request. */
 	readonly isAnswered: () => boolean;
+	/** As in `LeaseClientParts`. */
+	readonly extendDeadline?: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly isResent: () => boolean;
 	/** As in `GuardOptions`. */
@@ -93,6 +97,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const stages: readonly Stage[] = [
 		// Reserve the last handles and locks for root.
 		next => withHandleLimits(next, handles),
+		// Delay path lookups while a transaction commits.
+		next => withBarriers(next, ctx, tables.leases.barriers),
 		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.
@@ -114,7 +120,13 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Do not let the mirror fall behind what clients have read from the servers.
 		next => withSeenChanges(next, mirror, ctx),
 		// End other nodes' leases before each change.
-		next => withAnnouncements(next, lease, tables.writes),
+		next =>
+			withAnnouncements(
+				next,
+				lease,
+				tables.writes,
+				nodeid => nodeid === ROOT_NODEID || inodes.getType(nodeid) === S_IFDIR,
+			),
 		// Record the result of each change, so that any past state can be restored.
 		next => (history ? withHistory(next, {...history, ctx, recorder, dirty: tables.dirtyHandles}) : next),
 		// Report each change to the journal and the mirror before replying.
@@ -251,7 +263,12 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 	const {inodes, handles, held, directories, root, gate} = options.tables;
 	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, checkLinkedWrite} = options;
 	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
-	const lease = new LeaseClient({...options.tables, channel: options.leaseChannel, resolver});
+	const lease = new LeaseClient({
+		...options.tables,
+		channel: options.leaseChannel,
+		resolver,
+		extendDeadline: options.extendDeadline,
+	});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
 	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce});
 	const connections = new BrickConnections(options.connections, root, resolver);

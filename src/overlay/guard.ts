@@ -200,7 +200,9 @@ export class Guard {
 			let result: T | Errno = ENOTCONN;
 			let isAttempted = false;
 			try {
-				if (announce(generation) === 0) {
+				const announced = announce(generation);
+				if (announced === ESTALE) return lost ?? ESTALE;
+				if (announced === 0) {
 					const outcome: MutationOutcome<T> = lost === undefined ? NOT_DONE : inspect!(generation);
 					if (outcome === OUTCOME_UNKNOWN) return EIO;
 					if (outcome === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? EINTR;

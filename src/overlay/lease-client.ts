@@ -13,8 +13,11 @@ import {
 	ROOT_SCOPE,
 	LEASE_MS,
 	STAMP_LOOKUPS,
+	BARRIER_CHECK_MS,
+	overlapsScope,
+	SCOPES_NAME,
 } from '../store/lease/protocol.ts';
-import {type LeaseTable, type ReadSource} from '../store/lease/table.ts';
+import {type LeaseTable, type ReadSource, type Lease} from '../store/lease/table.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {procFdPath, readNames} from '../system/posix/blocking.ts';
 import {readTickMs} from '../system/posix/clock.ts';
@@ -22,11 +25,16 @@ import {Errno, isErrno} from '../system/posix/errno.ts';
 import {cstring, AT} from '../system/posix/libc.ts';
 import {statx, STATX_SIZE} from '../system/posix/statx.ts';
 import {monotonicMs} from '../system/util/steady-clock.ts';
+import {pause} from './guard.ts';
 import {type InodeResolver} from './inode-resolver.ts';
 import {ScopeResolver, type ScopeResolverParts} from './scope-resolver.ts';
 import {mirrorSerial} from './tables/current-root.ts';
+import {ROOT_NODEID} from './tables/inode-layout.ts';
 
 const WRITERS = cstring(WRITERS_NAME);
+const ANNOUNCEMENTS = cstring(`${WRITERS_NAME}/${SCOPES_NAME}`);
+/** How often the barriers are listed while a request waits. */
+const BARRIER_POLL_MS = 40;
 /** The kernel rounds a timeout up to its tick, and still uses the result during the tick in which it expires. */
 const ROUNDING_MS = Math.max(0, 2 * readTickMs() - LEASE_MARGIN_MS);
 
@@ -47,8 +55,12 @@ export interface LeaseClientParts extends ScopeResolverParts {
 	readonly channel: LeaseChannel | undefined;
 	readonly leases: LeaseTable;
 	readonly announcements: AnnouncementTable;
-	readonly gate: Pick<GateReader, 'syncEpoch' | 'isHealed'>;
-	readonly resolver: Pick<InodeResolver, 'inDirectory' | 'inMetadataDirectory'>;
+	readonly gate: Pick<GateReader, 'syncEpoch' | 'isHealed' | 'state'>;
+	/** Restarts the deadline of the current request. Returns false if its client no longer waits. */
+	readonly extendDeadline?: (() => boolean) | undefined;
+	readonly resolver: Pick<InodeResolver, 'inDirectory' | 'inMetadataDirectory'> & {
+		readonly enoentMayBeSpurious?: boolean;
+	};
 }
 
 /** What a request changes. */
@@ -59,6 +71,8 @@ export interface ChangeSubject {
 	readonly to?: number;
 	/** For MKDIR and RMDIR: the name. */
 	readonly subdirectory?: Buffer;
+	/** Whether the kernel has checked a user's permission on a directory, which a transaction may change. */
+	readonly needsPermission?: boolean;
 }
 
 /** A change that is running. */
@@ -81,6 +95,7 @@ export class LeaseClient {
 	#endMs = 0;
 	#period = 0;
 	#change: RunningChange | undefined;
+	#needsPermission = false;
 	/** The scopes for which this thread has requested a proof since `#requestedMs`. */
 	readonly #requested = new Set<Scope>();
 	#requestedMs = 0;
@@ -134,16 +149,80 @@ export class LeaseClient {
 			scope = topDirectory ? computeScope(topDirectory) : this.#scopes.resolve(nodeid, generation).scope;
 		const {layout} = this.#scopes;
 		const {source, endMs, period} =
-			leases.getLease(scope, layout) ??
-			leases.check(scope, layout, () => {
-				const state = this.#readWriters(generation);
-				return isErrno(state) ? 0n : computeTreeVersion(state, syncEpoch);
-			});
+			leases.getLease(scope, layout) ?? this.#check(scope, generation, syncEpoch);
 		if (source !== 'mirror') this.#requestProof(channel, scope);
 		this.#scope = scope;
 		this.#endMs = endMs;
 		this.#period = period;
 		return source;
+	}
+
+	#check(scope: Scope, generation: number, syncEpoch: number): Lease {
+		const {leases} = this.#parts;
+		return leases.check(scope, this.#scopes.layout, () => {
+			const startMs = monotonicMs();
+			const state = this.#readWriters(generation);
+			if (isErrno(state)) return 0n;
+			leases.barriers.recordVersion(state.version, startMs);
+			return computeTreeVersion(state, syncEpoch);
+		});
+	}
+
+	/**
+	 * Checks whether a read must wait for a transaction.
+	 * @param name For a LOOKUP.
+	 * @returns 0; -EAGAIN if it must; -ETIMEDOUT if the transaction is stuck; -ENOTCONN if the mount is unavailable.
+	 */
+	checkBarrier(nodeid: number, name?: Buffer): 0 | Errno {
+		const {generation} = this.#parts.root;
+		if (generation === 0 || mirrorSerial(generation) !== 0) return Errno.ENOTCONN;
+		return this.#checkBarrier(generation, () => [
+			nodeid === ROOT_NODEID && name !== undefined
+				? computeScope(name)
+				: this.#scopes.resolve(nodeid, generation).scope,
+		]);
+	}
+
+	#checkBarrier(generation: number, listScopes: () => readonly Scope[]): 0 | Errno {
+		const {barriers} = this.#parts.leases;
+		const isBarred = (): boolean =>
+			barriers.scopes.length > 0 && listScopes().some(scope => overlapsScope(barriers.scopes, scope));
+		const sinceMs = monotonicMs() - (isBarred() ? BARRIER_POLL_MS : BARRIER_CHECK_MS);
+		const isKnown = barriers.isCurrent(sinceMs) || this.#updateBarriers(generation, sinceMs);
+		if (!isBarred()) return isKnown ? 0 : Errno.ENOTCONN;
+		return monotonicMs() < barriers.deadlineMs ? Errno.EAGAIN : Errno.ETIMEDOUT;
+	}
+
+	/** @returns False if the mount is unavailable. Other errors leave the table as it is, and must not stop all requests. */
+	#updateBarriers(generation: number, sinceMs: number): boolean {
+		const {leases, gate, resolver} = this.#parts;
+		const {barriers} = leases;
+		// The request's lease uses the same check.
+		if (barriers.getVersion(sinceMs) === undefined) this.#check(WHOLE_TREE, generation, gate.syncEpoch);
+		if (barriers.isCurrent(sinceMs)) return true;
+		const [version = 0n, startMs] = [barriers.getVersion(0), monotonicMs()];
+		const names = resolver.inMetadataDirectory(generation, metadata =>
+			readNames(procFdPath(metadata, ANNOUNCEMENTS)),
+		);
+		if (!isErrno(names)) barriers.recordListing(version, startMs, names.map(String));
+		else if (names === Errno.ENOENT && barriers.scopes.length === 0 && !resolver.enoentMayBeSpurious)
+			barriers.recordListing(0n, startMs, []);
+		return names !== Errno.ENOTCONN && names !== Errno.ECONNABORTED;
+	}
+
+	/**
+	 * Blocks a change while its scopes have a barrier.
+	 * @returns -ENOTCONN if it must leave the gate; -ESTALE if the kernel must repeat the call and its permission check.
+	 */
+	#awaitBarrier(generation: number, scopes: readonly Scope[]): 0 | Errno {
+		const {gate, extendDeadline} = this.#parts;
+		for (let hasWaited = false; ; hasWaited = true) {
+			const result = this.#checkBarrier(generation, () => scopes);
+			if (result === 0) return hasWaited && this.#needsPermission ? Errno.ESTALE : 0;
+			if (result !== Errno.EAGAIN || gate.state !== 'open' || extendDeadline?.() === false)
+				return Errno.ENOTCONN;
+			pause(BARRIER_POLL_MS);
+		}
 	}
 
 	#requestProof(channel: LeaseChannel, scope: Scope): void {
@@ -173,13 +252,14 @@ export class LeaseClient {
 	}
 
 	/**
-	 * Blocks until the scopes of the current change are announced. Call before each attempt at it, within `change`.
-	 * @returns -ENOTCONN if the mount is unavailable; otherwise 0, even if the announcement failed. Removing a file must
-	 *   work on a full disk, so `change` then invalidates the leases afterwards.
+	 * Blocks until the current change is announced and has no barrier. Call before each attempt at it, within `change`.
+	 * @returns -ENOTCONN if the mount is unavailable; -ESTALE after a barrier; otherwise 0, even if the announcement
+	 *   failed. Removing a file must work on a full disk, so `change` then invalidates the leases afterwards.
 	 */
 	announce(generation: number): 0 | Errno {
 		const change = this.#change;
-		if (change === undefined) return 0;
+		if (change === undefined)
+			return this.#parts.channel === undefined ? this.#awaitBarrier(generation, [WHOLE_TREE]) : 0;
 		change.generation = generation;
 		const {nodeid, to, subdirectory} = change.subject;
 		const placement = this.#scopes.resolve(nodeid, generation);
@@ -216,7 +296,22 @@ export class LeaseClient {
 		return result;
 	}
 
+	/** The check follows the announcement, so either the change finds the barrier, or the transaction finds the writer. */
 	#hold(change: RunningChange, wanted: readonly Scope[]): 0 | Errno {
+		const {held, generation} = change;
+		const scopes = [...new Set([...held.keys(), ...wanted])];
+		for (;;) {
+			const result = this.#holdAnnouncements(change, scopes);
+			if (result !== 0 || this.#checkBarrier(generation, () => scopes) === 0) return result;
+			// The transaction waits for the withdrawal of these announcements.
+			for (const row of held.values()) this.#parts.announcements.release(row);
+			held.clear();
+			const waited = this.#awaitBarrier(generation, scopes);
+			if (waited !== 0) return waited;
+		}
+	}
+
+	#holdAnnouncements(change: RunningChange, wanted: readonly Scope[]): 0 | Errno {
 		const {channel, announcements} = this.#parts;
 		const {layout} = this.#scopes;
 		const {held, generation} = change;
@@ -243,6 +338,7 @@ export class LeaseClient {
 	 */
 	change<T>(subject: ChangeSubject, run: () => T, undo: (result: T) => void): T | Errno {
 		const {channel, leases, announcements, scopes} = this.#parts;
+		this.#needsPermission = subject.needsPermission === true;
 		if (channel === undefined) return run();
 		const change: RunningChange = {subject, held: new Map(), generation: 0, isUnannounced: false};
 		this.#change = change;

@@ -40,6 +40,7 @@ serve(
 		invalidateAttributes,
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.hasReply(fuse.slot),
+		extendDeadline: () => control.extendDeadline(fuse.slot),
 		isResent: () => control.isResent(fuse.slot),
 		mirrorDirectory: user.mirrorDirectory,
 		onValidation: user.validation

@@ -1,4 +1,5 @@
-/** Assembles the journal, the history, the mirror, the leases and the snapshots. */
+/** Assembles the journal, the history, the mirror, the leases, the snapshots and the transactions. */
+import {type NodeUuid} from '../membership/ids.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
@@ -17,6 +18,8 @@ import {Journal, type JournalOptions} from './journal/journal.ts';
 import {JournalCounter} from './journal/journal-counter.ts';
 import {hasServer, formatLineageId} from '../membership/server-set.ts';
 import {type SeedDownload} from './mirror/seed.ts';
+import {BarrierWatcher} from './transaction/barrier-watcher.ts';
+import {Transactions, type TransactionsOptions} from './transaction/transactions.ts';
 
 /** The subset of the overlay that the store uses; see src/overlay/overlay.ts. */
 interface StoreOverlay extends JournalOverlay, MirrorOverlay, HoldingOverlay {
@@ -39,6 +42,7 @@ export interface StoreOptions
 	};
 	readonly node: JournalOptions['node'] &
 		HistoryOptions['node'] &
+		TransactionsOptions['node'] &
 		ClusterNode & {readonly current: ReturnType<LeasesOptions['mount']>};
 	/** See src/discovery/discovery-loop.ts. */
 	readonly discovery: {
@@ -58,6 +62,8 @@ export class Store {
 	readonly history: History;
 	readonly quiescer: Quiescer;
 	readonly snapshots: Snapshots;
+	readonly barriers: BarrierWatcher;
+	readonly transactions: Transactions;
 	/** Set by `attach`, and only with the GlusterFS backend. */
 	mirror: Mirror | undefined;
 	leases: Leases | undefined;
@@ -68,13 +74,21 @@ export class Store {
 	constructor(options: StoreOptions) {
 		const {settings, node, onRecords, onMissing} = (this.#options = options);
 		this.counter = new JournalCounter(settings.state);
+		this.barriers = new BarrierWatcher(
+			node,
+			() => this.#overlay!.leases,
+			async () => this.journal.readIfTouched(),
+		);
+		const listPeers = (): NodeUuid[] =>
+			options.discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid]));
 		this.history = this.#createHistory();
 		this.journal = new Journal({
 			node,
 			counter: this.counter,
 			overlay: () => this.#overlay,
 			onRecords: (from, records, areNew) => {
-				if (from !== node.self) this.mirror?.applyRemoteRecords(records, areNew);
+				const remote = from === node.self ? records.filter(({transaction}) => transaction) : records;
+				if (remote.length > 0) this.mirror?.applyRemoteRecords(remote, areNew);
 				this.snapshots.noteRecords(records);
 				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) this.#overlay?.forgetRecentFiles();
@@ -92,9 +106,20 @@ export class Store {
 			leases: () => this.leases,
 			journal: this.journal,
 			history: this.history,
-			listPeers: () =>
-				options.discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid])),
+			listPeers,
 			send: options.sendQuiesce,
+		});
+		this.transactions = new Transactions({
+			node,
+			listPeers,
+			history: this.history,
+			journal: this.journal,
+			quiescer: this.quiescer,
+			leases: () => this.leases,
+			overlay: () => this.#overlay!,
+			trackStampRequest: () => this.#overlay?.leases.trackStampRequest(),
+			mirrorDirectory: getMirrorDirectory(settings.state),
+			isServer: () => this.#isServer,
 		});
 		this.snapshots = new Snapshots({
 			holdAll: async () => this.quiescer.holdAll(),
@@ -103,9 +128,10 @@ export class Store {
 			mirrorDirectory: getMirrorDirectory(settings.state),
 			readVersion: async () => {
 				if (this.leases !== undefined || this.#overlay === undefined) return this.leases?.readVersion();
+				if (await this.barriers.isBarred()) return undefined;
 				// A local directory has no other writers and no announcements, so this node's count of changes is its version.
 				return {
-					id: BigInt(new DirtyQueue(this.#overlay.changed).head),
+					id: BigInt(new DirtyQueue(this.#overlay.changed).head + this.#overlay.records.counter),
 					basis: String(this.journal.figures.dropped),
 				};
 			},
@@ -127,6 +153,7 @@ export class Store {
 			isHealed: () => gate.isHealed,
 			onProblem: log,
 			downloadSeed,
+			awaitBarrier: async path => this.barriers.wait(path),
 			readBasis: async () => this.leases!.readBasis(),
 			readJournals: async isExact => (isExact ? journal.readToEnd() : journal.readIfTouched()),
 		};
@@ -163,6 +190,11 @@ export class Store {
 		await this.invalidateLeases().catch(() => undefined);
 	};
 
+	get #isServer(): boolean {
+		const {state, self} = this.#options.node;
+		return state === undefined || hasServer(state.set, self);
+	}
+
 	#createHistory(): History {
 		const {settings, node, discovery, onPurges} = this.#options;
 		return new History({
@@ -177,7 +209,8 @@ export class Store {
 			stateDirectory: settings.state,
 			cleanly: this.counter.cleanly,
 			isAnnounced: () => this.leases?.isAnnounced === true,
-			isServer: () => node.state === undefined || hasServer(node.state.set, node.self),
+			isServer: () => this.#isServer,
+			barriers: this.barriers,
 			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 			readFreeBytes,
 			isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),

@@ -51,6 +51,10 @@ export const ERROR_CODES = {
 	HEKAFS_NOT_RUNNING: EXIT.down,
 	HEKAFS_TIMEOUT: EXIT.timeout,
 	HEKAFS_REFUSED: EXIT.refused,
+	/** Another writer has changed the files on which a change is based. */
+	HEKAFS_CONFLICT: EXIT.refused,
+	/** A validator has rejected a file. */
+	HEKAFS_REJECTED: EXIT.refused,
 	HEKAFS_POPULATED: EXIT.refused,
 	HEKAFS_BUSY: EXIT.refused,
 	HEKAFS_PEER_UNREACHABLE: EXIT.failure,

@@ -77,7 +77,9 @@ export const recordingControl = (
 	return {
 		serve: async (request, context) => await record('serve', request, context),
 		retire: async (request, context) => await record('retire', request, context),
-		init: async (request, context) => await record('init', request, context),
+		initialTree: async context => await record('initial-tree', undefined, context),
+		commit: async (request, context) => await record('commit', request, context),
+		validateTree: async (request, context) => await record('validate-tree', request, context),
 		heal: async (request, context) => ({...(await record('heal', request, context)), health: 'degraded'}),
 		scrub: async (request, context) => await record('scrub', request, context),
 		verify: async context => ({...(await record('verify', undefined, context)), health: 'refusing'}),
@@ -231,6 +233,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		},
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrubber: {handleRequest: refuse},
+		deployments: {awaitHooks: refuse, getHookResults: refuse},
 		bricks: {inspect: refuse},
 		seeds: {mirror: refuse, brick: refuse},
 		recovery: {

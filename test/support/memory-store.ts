@@ -32,17 +32,6 @@ const write = (tree: Tree, path: string, entry: Entry): void => {
 	tree.write(path, entry);
 };
 
-const rename = (tree: Tree, from: string, to: string): void => {
-	const entry = tree.read(from);
-	if (entry === undefined) throw new Error(`ENOENT: ${from}`);
-	requireParent(tree, to);
-	const inside = tree.below(from).map(path => [path, tree.read(path)] as const);
-	tree.write(to, entry);
-	for (const [path, moved] of inside) tree.write(to + path.slice(from.length), moved);
-	for (const [path] of inside) tree.write(path, undefined);
-	tree.write(from, undefined);
-};
-
 /** Builds the same error as a real `Backing`. */
 const notEmpty = (path: string): HekafsError =>
 	new HekafsError('HEKAFS_STATE_UNREADABLE', `remove ${path} failed`, {
@@ -84,10 +73,6 @@ export const memoryStore = (
 		}),
 	writeAtomic: async (path, data) =>
 		runWrite(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(data)})),
-	createFiles: async files => {
-		for (const {path, content} of files)
-			await runWrite(`write ${path}`, () => write(tree, path, {kind: 'file', data: text(content)}));
-	},
 	writeExclusive: async (path, data) =>
 		runWrite(`create ${path}`, () => {
 			if (tree.read(path) !== undefined) return false;
@@ -101,21 +86,12 @@ export const memoryStore = (
 			tree.write(path, {kind: 'dir'});
 			return true;
 		}),
-	symlink: async (target, path) =>
-		runWrite(`symlink ${path}`, () => write(tree, path, {kind: 'symlink', target})),
-	chown: async path => runWrite(`chown ${path}`, () => undefined),
 	remove: async (path, {recursive = false} = {}) =>
 		runWrite(`remove ${path}`, () => {
 			if (!recursive && tree.below(path).length > 0) throw notEmpty(path);
 			for (const inside of tree.below(path)) tree.write(inside, undefined);
 			if (tree.read(path) === undefined) return false;
 			tree.write(path, undefined);
-			return true;
-		}),
-	renameNoReplace: async (from, to) =>
-		runWrite(`rename ${from}`, () => {
-			if (tree.read(to) !== undefined) return false;
-			rename(tree, from, to);
 			return true;
 		}),
 	tryLock: async path => runWrite(`lock ${path}`, () => tree.tryLock(path, holder)),

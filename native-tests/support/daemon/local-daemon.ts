@@ -1,9 +1,10 @@
 /** Runs hekafsd over a local directory, with private paths and ports, for single-machine tests. */
 import {type ChildProcess, spawn} from 'node:child_process';
-import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
+import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {isRunning, type ProcessIdentity} from '../../../src/system/posix/process-status.ts';
+import {type PausePoint} from '../../../src/system/util/pause-point.ts';
 import {type CommandOptions, type CommandResult, runCommand} from '../lab/run-command.ts';
 import {hekafsdPath, hfsConfigPath} from '../programs.ts';
 import {TEST_TIMING} from '../size.ts';
@@ -66,7 +67,7 @@ export class LocalDaemon implements AsyncDisposable {
 		const [first, ...args] = [...prefix, process.execPath, program, ...this.flags(overrides)];
 		const child = spawn(first!, args, {
 			stdio: ['ignore', 'pipe', 'pipe'],
-			env: {...process.env, ...TEST_TIMING, ...env},
+			env: {...process.env, ...TEST_TIMING, HEKAFS_PAUSE_DIR: this.directory, ...env},
 		});
 		const parts: string[] = [];
 		for (const stream of [child.stdout, child.stderr])
@@ -118,6 +119,23 @@ export class LocalDaemon implements AsyncDisposable {
 
 	async hfs(...args: readonly string[]): Promise<CommandResult> {
 		return this.exec(this.hfsCommand(...args));
+	}
+
+	/** Starts a command, and runs `meanwhile` while hekafsd is paused at a step of it. Returns the command's result. */
+	async pauseAt<T>(
+		step: PausePoint,
+		command: () => Promise<T>,
+		meanwhile: () => Promise<unknown>,
+	): Promise<T> {
+		const paused = path.join(this.directory, 'paused');
+		writeFileSync(path.join(this.directory, 'at'), step);
+		const [result] = await Promise.all([
+			command(),
+			waitFor(() => existsSync(paused), {what: `hekafsd pauses at ${step}`})
+				.then(meanwhile)
+				.finally(() => rmSync(paused, {force: true})),
+		]);
+		return result;
 	}
 
 	/**

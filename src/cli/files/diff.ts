@@ -1,19 +1,21 @@
 /** `hfs_config diff`: compares a past state or a version of a file with the present or with another version, using diff(1). */
 import {spawnSync} from 'node:child_process';
-import {mkdtempSync, readFileSync, readlinkSync, rmSync, writeFileSync} from 'node:fs';
+import {mkdtempSync, readlinkSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {type DigestedFile} from '../../store/backup/restore-plan.ts';
-import {fullPath} from '../../store/backup/scan.ts';
+import {readChunks} from '../../store/backup/copy-entry.ts';
+import {type ScannedFile} from '../../store/backup/scan.ts';
+import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {displayPath} from '../../store/journal/log.ts';
-import {type BytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {type Proposal} from './commit.ts';
 import {fetchVersion, resolvePathArgument, lstatOrNull, shortenHash} from './history.ts';
 import {fetchPastFiles, formatInexact} from './past-files.ts';
-import {actionToJson, planPastRestore} from './past-plan.ts';
+import {actionToJson, planPastRestore, formatAction, listParents} from './past-plan.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
@@ -84,17 +86,61 @@ const colourDiff = (diff: Buffer, paint: Paint): Buffer => {
 	return Buffer.from(lines.join('\n'), 'latin1');
 };
 
-const describeEntry = (entry: DigestedFile | undefined): string =>
+const describeEntry = (entry: ScannedFile | undefined): string =>
 	entry === undefined
 		? 'absent'
 		: `${entry.kind} ${entry.mode.toString(8).padStart(4, '0')} ${entry.uid}:${entry.gid}`;
 
 /** Returns the content of a file or the target of a link; nothing for any other entry. */
-const readEntry = (root: string, file: BytePath, entry: DigestedFile | undefined): Buffer => {
-	if (entry?.kind === 'file') return readFileSync(fullPath(root, file));
-	if (entry?.kind !== 'symlink') return Buffer.alloc(0);
-	return Buffer.concat([readlinkSync(fullPath(root, file), 'buffer'), Buffer.from('\n')]);
+export const readEntryContent = (root: string, file: BytePath, entry: ScannedFile | undefined): Buffer => {
+	if (entry?.kind !== 'file' && entry?.kind !== 'symlink') return Buffer.alloc(0);
+	using resolved = new ResolvedPath(root, pathToBytes(file));
+	const parts: Buffer[] =
+		entry.kind === 'symlink' ? [readlinkSync(resolved.full, 'buffer'), Buffer.from('\n')] : [];
+	if (entry.kind === 'file') readChunks(resolved.full, chunk => parts.push(Buffer.from(chunk)));
+	return Buffer.concat(parts);
 };
+
+/**
+ * Lists a proposal's changes, with a unified diff of each replaced file. The output of a deployment often ends up in a
+ * log, so it omits contents that not every user can read.
+ * @param root The mount point.
+ */
+export const formatProposal = (
+	{changes, current, proposed, source}: Proposal,
+	root: string,
+	paint: Paint,
+): Buffer =>
+	Buffer.concat(
+		changes.flatMap(change => {
+			const {what, path: file} = change;
+			const [label, before, after] = [displayPath(file), current.get(file), proposed.get(file)];
+			const states = [...new Set([before, after].flatMap(entry => (entry ? describeEntry(entry) : [])))];
+			const isPublic = [current, proposed].every(
+				tree =>
+					(tree.get(file)?.mode ?? 0) & 0o004 &&
+					listParents(file).every(each => ((tree.get(each) ?? current.get(each))?.mode ?? 0) & 0o001),
+			);
+			const note =
+				what === 'make' || states.length > 1
+					? states.join(' -> ')
+					: what === 'replace' && !isPublic
+						? 'private content'
+						: '';
+			const title = Buffer.from(`${formatAction(change).trimEnd()}${note && ` (${note})`}\n`);
+			if (what !== 'replace' || !isPublic || before?.kind !== after?.kind) return [title];
+			return [
+				title,
+				colourDiff(
+					runDiff(
+						{label, source: readEntryContent(root, file, before)},
+						{label, source: readEntryContent(source, file, after)},
+					),
+					paint,
+				),
+			];
+		}),
+	);
 
 /** Prints what has changed at or below a path since a time, which is what a restore would undo. */
 const diffPast = async (context: CommandContext, given: string, at: string): Promise<ExitCode> => {
@@ -107,8 +153,8 @@ const diffPast = async (context: CommandContext, given: string, at: string): Pro
 	const paint = createPainter(outColours && !context.json());
 	const parts = [...new Set(changes.map(change => change.path))].sort().flatMap(file => {
 		const [name, before, after] = [displayPath(file), past.get(file), current.get(file)];
-		const from = {label: `${name}\t${time}`, source: readEntry(files.directory, file, before)};
-		const to = {label: name, source: readEntry(report.mountpoint, file, after)};
+		const from = {label: `${name}\t${time}`, source: readEntryContent(files.directory, file, before)};
+		const to = {label: name, source: readEntryContent(report.mountpoint, file, after)};
 		const isSame = from.source.equals(to.source);
 		const states = [...new Set([describeEntry(before), describeEntry(after)])];
 		const note = isSame && states.length === 1 ? ', with other extended attributes or hard links' : '';

@@ -7,13 +7,34 @@ import {runOperation, type RegisterCommand} from '../context.ts';
 import {resolvePathArgument} from './history.ts';
 import {parseNodeUuid} from '../../membership/ids.ts';
 import {createNodeNamer, findNode} from '../find-node.ts';
-import {formatSize} from '../format.ts';
+import {formatSize, formatCount} from '../format.ts';
 import {AT_HELP, parseSince} from './past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
 
 const lineSchema = z.object({
+	after: z
+		.object({
+			size: z.number(),
+			mtimeSec: z.number(),
+			mtimeNsec: z.number(),
+			mode: z.number(),
+			uid: z.number(),
+			gid: z.number(),
+		})
+		.optional(),
+	transaction: z
+		.object({
+			id: z.string(),
+			verb: z.string(),
+			top: z.string(),
+			author: z.string(),
+			message: z.string(),
+			changes: z.number(),
+			beforeMs: z.number(),
+		})
+		.optional(),
 	kind: z.string(),
 	node: z.string(),
 	time: z.string(),
@@ -50,22 +71,33 @@ export const parseUser = (text: string, passwd: string): number => {
 };
 
 /**
- * Formats one line of `/v1/log` as time, node, user, process, operation, path and result.
+ * Parses one line of `/v1/log`.
  * @throws HekafsError HEKAFS_PEER_INVALID for a malformed line.
  */
-export const formatLogLine = (json: string, nodeName: (uuid: string) => string): string => {
+export const parseLogLine = (json: string): z.infer<typeof lineSchema> => {
 	const decoded = decodeJson(Buffer.from(json), lineSchema, MAX_LINE_BYTES);
 	if (!decoded.ok)
 		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
 			remedy: 'Use the hfs_config of the same version as hekafsd.',
 		});
-	const {kind, node, time, from, to, path, result, ...entry} = decoded.value;
+	return decoded.value;
+};
+
+/** Formats one line of `/v1/log` as time, node, user, process, operation, path and result. Throws as `parseLogLine`. */
+export const formatLogLine = (json: string, nodeName: (uuid: string) => string): string => {
+	const {kind, node, time, from, to, path, result, transaction, ...entry} = parseLogLine(json);
 	const prefix = `${time} ${nodeName(node)}`;
 	if (kind === 'missing') return `${prefix} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
 	if (kind === 'cut-off')
 		return `${prefix} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
 	if (kind === 'member')
 		return `${prefix} -- ${entry.operation ?? '?'} ${entry.name ?? '?'}, key ${entry.fingerprint?.slice(0, 16) ?? '?'}`;
+	if (transaction !== undefined) {
+		const {id, verb, author, message, changes} = transaction;
+		if (entry.operation !== verb)
+			return `${prefix} ${author} ${to === undefined ? entry.operation! : 'replace'} ${(to ?? path) || '.'}`;
+		return `${prefix} ${author} ${verb} ${path || '.'} (${formatCount(changes, 'change')}, ID ${id})${message && `: ${message}`}`;
+	}
 	const actor = `${entry.uid === undefined ? '?' : formatUser(entry.uid)} ${entry.command === '' ? '?' : (entry.command ?? '?')}[${entry.pid ?? 0}]`;
 	const target = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
 	if (entry.validator !== undefined)
@@ -83,6 +115,7 @@ interface LogOptions {
 	readonly since?: string;
 	readonly lines?: string;
 	readonly all?: boolean;
+	readonly id?: string;
 }
 
 const parseLineCount = (text: string): number => {
@@ -101,6 +134,7 @@ export const registerLog: RegisterCommand = (program, context) => {
 		.option('--node <node>', 'only changes made on this node: name, address or UUID')
 		.option('--user <user>', 'only changes by this user: name or UID')
 		.option('--since <time>', `only changes since ${AT_HELP}`)
+		.option('--id <id>', 'list the files of one apply, edit, undo, restore or init')
 		.option('-n, --lines <count>', 'only the last COUNT lines')
 		.option('--all', 'include the lock files of the hfs_* scripts (.hfs-locks); implied by --json')
 		.option('--json', 'print each line as a JSON object')
@@ -119,6 +153,7 @@ export const registerLog: RegisterCommand = (program, context) => {
 				const json = context.json();
 				const request = {
 					follow: follow ?? false,
+					...(options.id !== undefined && {transaction: options.id}),
 					locks: all === true || json,
 					...(path !== undefined && {path: await resolvePathArgument(context, path)}),
 					// The journals also cover nodes that have left the cluster.

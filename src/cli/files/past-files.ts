@@ -146,8 +146,6 @@ export interface PastFiles extends PastTreeSummary, Disposable {
 	readonly unsaved: readonly InexactPath[];
 	/** The files with a hard link outside the path. */
 	readonly linked: readonly BytePath[];
-	/** Returns the wall time in ms since the epoch. */
-	readonly now: () => number;
 }
 
 /**
@@ -159,11 +157,10 @@ export const fetchPastFiles = async (
 	context: CommandContext,
 	request: ControlRequest<'/v1/past-tree'>,
 ): Promise<PastFiles> => {
-	// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
-	const temporary = new UnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
+	const temporary = new UnpackDirectory();
 	let builder = new TreeBuilder(temporary.tree);
 	const lists = {inexact: [] as InexactPath[], unsaved: [] as InexactPath[], linked: [] as BytePath[]};
-	let summary: (PastTreeSummary & {readonly offsetMs: number}) | undefined;
+	let summary: PastTreeSummary | undefined;
 	let failure: unknown;
 	const attempt = (step: () => void): void => {
 		try {
@@ -182,7 +179,7 @@ export const fetchPastFiles = async (
 				else if (line.kind === 'restart') {
 					builder.clear();
 					builder = new TreeBuilder(temporary.tree);
-				} else if (line.kind === 'summary') summary = {...line, offsetMs: line.nowMs - performance.now()};
+				} else if (line.kind === 'summary') summary = line;
 				else if (line.kind === 'linked') lists.linked.push(line.path);
 				else lists[line.kind].push(line);
 			}),
@@ -200,12 +197,10 @@ export const fetchPastFiles = async (
 	}
 	for (const path of builder.invented)
 		lists.inexact.push({path, cause: 'unrecorded', isOmitted: false, isUnchanged: false});
-	const {offsetMs} = summary;
 	return {
 		...summary,
 		...lists,
 		directory: temporary.tree,
-		now: () => offsetMs + performance.now(),
 		[Symbol.dispose]: () => temporary[Symbol.dispose](),
 	};
 };

@@ -1,5 +1,4 @@
 /** Finds what a restore from the history would lose, and excludes the contents that exist nowhere else. Pure. */
-import {planTemporaryCleanup} from '../../store/backup/apply-restore.ts';
 import {type DigestedTree, planRestore} from '../../store/backup/restore-plan.ts';
 import {EVENT_COST_BYTES} from '../../store/history/retention.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -47,7 +46,7 @@ const preserveUnsaved = (plan: PastPlan, {unsaved}: Pick<PastFiles, 'unsaved'>):
 				why: 'it is now a directory with a file that is left in place',
 			})),
 	];
-	return {changes: planTemporaryCleanup(planRestore(past, current, true)).changes, past, current, inexact};
+	return {changes: planRestore(past, current, true).changes, past, current, inexact};
 };
 
 /**

@@ -1,5 +1,4 @@
 /** Compares a past state with the current files, for `hfs_config restore --at` and `diff --at`. */
-import {planTemporaryCleanup} from '../../store/backup/apply-restore.ts';
 import {
 	type DigestedFile,
 	type DigestedTree,
@@ -8,6 +7,7 @@ import {
 } from '../../store/backup/restore-plan.ts';
 import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
 import {scanTree, type TreeScan} from '../../store/backup/scan.ts';
+import {SCRIPT_LOCKS} from '../../store/transaction/manifest.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -15,8 +15,7 @@ import {type BytePath, listAncestors} from '../../system/util/byte-path.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {describeGaps, describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';
 
-/** Holds the locks of the hfs_* scripts. A restore must neither break a lock nor bring one back. */
-const LOCKS_PREFIX = '.hfs-locks/';
+const LOCKS_PREFIX = `${SCRIPT_LOCKS}/`;
 
 /** The changes that bring a past state back. */
 export interface PastPlan {
@@ -39,6 +38,7 @@ const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): Dige
 
 /**
  * Plans a restore. The ancestors of the path are created if necessary, and otherwise left alone.
+ * @returns `scan` is the current state, including the ancestors.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read, an ancestor is no longer a directory, or the path
  *   exists neither now nor then.
  */
@@ -46,7 +46,7 @@ export const planPastRestore = async (
 	files: PastFiles,
 	report: StatusReport,
 	signal: AbortSignal,
-): Promise<PastPlan> => {
+): Promise<PastPlan & {readonly scan: TreeScan}> => {
 	const {path: top, directory} = files;
 	const root = report.mountpoint;
 	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(root, {signal, top})];
@@ -95,7 +95,7 @@ export const planPastRestore = async (
 			)
 			.map(describeInexactPath),
 	];
-	return {changes: planTemporaryCleanup(planRestore(past, current, true)).changes, past, current, inexact};
+	return {changes: planRestore(past, current, true).changes, past, current, inexact, scan: allCurrent};
 };
 
 /** Formats an action as one line. */

@@ -1,11 +1,6 @@
 /** `hfs_config restore PATH --at TIME` and `restore PATH@VERSION`: brings back a state from the history. */
-import {isUtf8} from 'node:buffer';
-import {readFileSync} from 'node:fs';
 import path from 'node:path';
-import {applyRestore} from '../../store/backup/apply-restore.ts';
-import {fullPath} from '../../store/backup/scan.ts';
-import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
-import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
+import {EXIT, type ExitCode} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type ControlRequest} from '../../cluster/api/control-endpoints.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -14,11 +9,12 @@ import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {type CommandContext} from '../context.ts';
 import {formatCount} from '../format.ts';
-import {fetchPastFiles, formatInexact, type Inexactness, type PastFiles} from './past-files.ts';
+import {commitProposal} from './commit.ts';
+import {printText} from './deploy.ts';
+import {fetchPastFiles, formatInexact} from './past-files.ts';
 import {describeUndoRisk, limitLosses} from './past-losses.ts';
-import {actionToJson, formatAction, type PastPlan, planPastRestore} from './past-plan.ts';
-import {createProgressDisplay, limitProgress} from '../terminal.ts';
-import {runValidators} from '../plugins/validate.ts';
+import {actionToJson, formatAction, planPastRestore} from './past-plan.ts';
+import {omitRejected} from './validate-proposal.ts';
 
 export interface PastRestoreOptions {
 	readonly report: StatusReport;
@@ -29,75 +25,35 @@ export interface PastRestoreOptions {
 	readonly confirm: () => Promise<void>;
 }
 
-/** Runs the validators on the files that the plan writes. */
-const listRejected = async (
-	context: CommandContext,
-	{directory}: PastFiles,
-	{changes, past}: PastPlan,
-): Promise<readonly Inexactness[]> => {
-	const rejected: Inexactness[] = [];
-	for (const {what, kind, path: file} of changes) {
-		const name = pathToBytes(file);
-		if (what === 'remove' || kind !== 'file' || !isUtf8(name) || past.get(file)!.size > VALIDATE_MAX_BYTES)
-			continue;
-		const {validators} = await runValidators(
-			context,
-			name.toString(),
-			readFileSync(fullPath(directory, file)),
-		);
-		const refusing = validators.find(({result}) => result !== 'accepted');
-		if (refusing !== undefined)
-			rejected.push({path: displayPath(file), why: `the validator ${refusing.name} rejects that version`});
-	}
-	return rejected;
-};
-
-/** @returns The paths that were skipped. */
-const apply = async (
-	{terminal, signal}: CommandContext,
-	root: string,
-	{directory}: PastFiles,
-	{changes, past, current}: PastPlan,
-): Promise<readonly BytePath[]> => {
-	// The directories that change get the present time, as after any other change.
-	const mtime = {sec: BigInt(Math.floor(Date.now() / 1000)), nsec: (Date.now() % 1000) * 1e6};
-	const archive = new Map(
-		[...past].map(([each, entry]) => [each, entry.kind === 'directory' ? {...entry, mtime} : entry]),
-	);
-	const display = createProgressDisplay(terminal);
-	try {
-		const progress = limitProgress(display);
-		const warn = (text: string): void => terminal.err(`hfs_config: ${text}\n`);
-		return await applyRestore(changes, {
-			from: directory,
-			root,
-			archive,
-			tree: current,
-			signal,
-			progress,
-			warn,
-		});
-	} finally {
-		display.clear();
-	}
-};
+/** Formats one line for each path that a restore has left to another writer. */
+export const formatSkipped = (paths: readonly BytePath[]): string =>
+	paths.map(path => `Skipped ${displayPath(path)}: it changed during the restore.\n`).join('');
 
 /**
  * Prints the changes and whatever is not exact, asks for confirmation, and applies the changes.
  * @returns EXIT.degraded if the result is not exact, or would not be. Nothing is changed then without `inexact`.
- * @throws HekafsError as `fetchPastFiles`, `planPastRestore` and `applyRestore`.
+ * @throws HekafsError as `fetchPastFiles`, `planPastRestore` and `commitProposal`.
  */
 export const restorePast = async (
 	context: CommandContext,
 	request: ControlRequest<'/v1/past-tree'>,
 	{report, dryRun, inexact: allowsInexact, confirm}: PastRestoreOptions,
 ): Promise<ExitCode> => {
-	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
+	const out = (text: string): void => printText(context, text);
 	using files = await fetchPastFiles(context, request);
-	const plan = limitLosses(await planPastRestore(files, report, context.signal), files);
-	const {changes} = plan;
-	const hasValidators = (report.plugins?.validators.length ?? 0) > 0;
-	const inexact = [...plan.inexact, ...(hasValidators ? await listRejected(context, files, plan) : [])];
+	const original = await planPastRestore(files, report, context.signal);
+	const plan = limitLosses(original, files);
+	const {proposal, rejected} = await omitRejected(context, report, {
+		top: files.path,
+		changes: plan.changes,
+		source: files.directory,
+		proposed: plan.past,
+		current: original.scan,
+		times: 'files',
+		conflicts: 'skip',
+	});
+	const {changes} = proposal;
+	const inexact = [...plan.inexact, ...rejected];
 	const target = path.join(report.mountpoint, pathToBytes(files.path).toString());
 	const at = new Date(files.timeMs).toISOString();
 	const finish = (undoAt: string | null, left: readonly BytePath[] = []): ExitCode => {
@@ -118,20 +74,11 @@ export const restorePast = async (
 	else if (dryRun) out(`${formatCount(changes.length, 'change')} would restore ${target} to ${at}.\n`);
 	if (changes.length === 0 || dryRun) return finish(null);
 	await confirm();
-	// The clock was read before its reply arrived, so this time precedes the first change.
-	const undoAt = new Date(files.now()).toISOString();
+	const {note, conflicts: left} = await commitProposal(context, proposal, 'restore', `to ${at}`);
+	out(formatSkipped(left));
+	if (note === undefined) return finish(null, left);
+	const undoAt = new Date(note.beforeMs).toISOString();
 	const undo = `hfs_config restore ${quoteWord(target)} --at ${undoAt}`;
-	const left = await apply(context, report.mountpoint, files, plan).catch((error: unknown) => {
-		const remedy = `Check hfs_config status. To finish the restore, run it with --at ${at}. To undo it, run: ${undo}`;
-		if (error instanceof HekafsError)
-			throw new HekafsError(error.code, error.message, {cause: error.cause, remedy});
-		context.terminal.err(`hfs_config: ${remedy}\n`);
-		throw error;
-	});
-	for (const each of left)
-		out(
-			`Skipped ${displayPath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
-		);
 	out(
 		`Restored ${target} to ${at}${inexact.length + left.length === 0 ? '' : ', but not exactly'}.\nTo undo this, run: ${undo}\n`,
 	);

@@ -1,23 +1,25 @@
 /** `hfs_config restore`: restores a past state from the history, or the whole tree from a backup archive. */
 import path from 'node:path';
+import {scanTree} from '../../store/backup/scan.ts';
 import {detectCompression, ENCRYPTED_EXTENSION} from '../../store/backup/archive.ts';
-import {type RestoreAction} from '../../store/backup/restore-plan.ts';
-import {ExtractedArchive} from '../../store/backup/restore.ts';
+import {type RestoreAction, planRestore, type RestorePlan} from '../../store/backup/restore-plan.ts';
+import {addDigests, mayBeSame, extractSafely} from '../../store/backup/restore.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
-import {type StatusReport} from '../../membership/report.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {runBackup, formatBytePath} from './backup.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
+import {requireWritable, type Proposal, requireNothingInTheWay, commitProposal} from './commit.ts';
+import {printText} from './deploy.ts';
 import {resolvePathArgument, resolveVersionSpec} from './history.ts';
+import {formatInexact, type Inexactness} from './past-files.ts';
 import {actionToJson, formatAction} from './past-plan.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
-import {restorePast} from './restore-past.ts';
-import {fetchStableStatus} from '../inspect/status.ts';
+import {restorePast, formatSkipped} from './restore-past.ts';
 import {formatCount} from '../format.ts';
-import {createProgressDisplay, limitProgress} from '../terminal.ts';
+import {omitRejected, requireAccepted} from './validate-proposal.ts';
 
 interface RestoreFlags {
 	readonly at?: string;
@@ -35,11 +37,11 @@ const countChanges = (changes: readonly RestoreAction[]): Readonly<Record<Restor
 	return {make: count('make'), replace: count('replace'), adjust: count('adjust'), remove: count('remove')};
 };
 
-const formatCounts = (unpacked: ExtractedArchive): string => {
-	const {make, replace: replaced, adjust, remove} = countChanges(unpacked.plan.changes);
-	const extra = unpacked.plan.extra.length;
+const formatCounts = (plan: RestorePlan): string => {
+	const {make, replace: replaced, adjust, remove} = countChanges(plan.changes);
+	const extra = plan.extra.length;
 	return [
-		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${unpacked.plan.same} unchanged`,
+		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${plan.same} unchanged`,
 		...(extra === 0 ? [] : [`${extra} not in the archive (use --delete to remove)`]),
 	].join('; ');
 };
@@ -54,20 +56,12 @@ const safetyBackupPath = (file: string, directory: string): string => {
 	return path.join(directory, `before-restore-${time}${extension}`);
 };
 
-const requireWritable = async (context: CommandContext, dryRun: boolean): Promise<StatusReport> => {
-	const {report} = await fetchStableStatus(context);
-	if (report.gate.state === 'open' || dryRun) return report;
-	throw new HekafsError('HEKAFS_REFUSED', 'cannot restore while writes are refused', {
-		remedy: 'Nothing was changed. For the cause, run: hfs_config status',
-	});
-};
-
 const printChangesJson = (
 	context: CommandContext,
-	unpacked: ExtractedArchive,
+	plan: RestorePlan,
 	{kept, left}: ArchiveRestoreResult,
+	inexact: readonly Inexactness[],
 ): void => {
-	const {plan} = unpacked;
 	if (!context.json()) return;
 	context.terminal.out(
 		toJsonText({
@@ -75,6 +69,7 @@ const printChangesJson = (
 			same: plan.same,
 			extra: plan.extra.map(formatBytePath),
 			kept,
+			inexact,
 			left: left.map(formatBytePath),
 		}),
 	);
@@ -83,27 +78,24 @@ const printChangesJson = (
 interface ArchiveRestoreResult {
 	/** Path of the safety backup; null if none was needed. */
 	readonly kept: string | null;
-	/**
-	 * Paths that were skipped because they changed concurrently or a validator rejected them.
-	 */
+	/** Paths that were skipped because they changed concurrently. */
 	readonly left: readonly BytePath[];
 }
 
-/** Prints the changes, asks for confirmation, backs up the current tree, and applies the changes. */
+/** Asks for confirmation, backs up the current tree, and applies the changes. */
 const applyArchive = async (
 	context: CommandContext,
-	unpacked: ExtractedArchive,
+	proposal: Proposal,
 	file: string,
 	options: RestoreFlags,
 ): Promise<ArchiveRestoreResult> => {
-	const {changes} = unpacked.plan;
-	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
-	out(changes.map(formatAction).join(''));
-	out(`${formatCounts(unpacked)}\n`);
+	const {changes} = proposal;
+	const out = (text: string): void => printText(context, text);
 	if (options.dryRun === true || changes.length === 0) return {kept: null, left: []};
 	if (options.yes !== true) {
 		const extraFlags = [
 			options.delete === true ? ' --delete' : '',
+			options.inexact === true ? ' --inexact' : '',
 			options.keep === undefined ? '' : ` --keep ${options.keep}`,
 			options.identity === undefined ? '' : ` --identity ${options.identity}`,
 		];
@@ -125,11 +117,8 @@ const applyArchive = async (
 		});
 		out(`Saved the current tree to ${kept}\n`);
 	}
-	const left = await unpacked.apply();
-	for (const each of left)
-		out(
-			`Skipped ${formatBytePath(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
-		);
+	const {conflicts: left} = await commitProposal(context, proposal, 'restore', `from ${path.basename(file)}`);
+	out(formatSkipped(left));
 	out(`Restored from ${file}\n`);
 	return {kept, left};
 };
@@ -150,33 +139,47 @@ const restoreArchive = async (
 				remedy: 'For example: hfs_config restore FILE.tar.zst.age --identity KEY_FILE',
 			},
 		);
-	const progress = createProgressDisplay(context.terminal);
-	try {
-		const {mountpoint: root} = await requireWritable(context, options.dryRun ?? false);
-		using unpacked = await ExtractedArchive.read({
-			file,
-			compression: detectCompression(file)!,
-			identity: options.identity,
-			root,
-			remove: options.delete ?? false,
-			signal: context.signal,
-			progress: limitProgress(progress),
-			warn: text => context.terminal.err(`hfs_config: ${text}\n`),
-		});
-		progress.clear();
-		const blocked = unpacked.plan.inTheWay[0];
-		if (blocked !== undefined)
-			throw new HekafsError(
-				'HEKAFS_REFUSED',
-				`${formatBytePath(blocked)} is a directory, but has another type in the archive`,
-				{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
-			);
-		const done = await applyArchive(context, unpacked, file, options);
-		printChangesJson(context, unpacked, done);
-		return done.left.length === 0 ? EXIT.ok : EXIT.degraded;
-	} finally {
-		progress.clear();
-	}
+	const {signal} = context;
+	const report = await requireWritable(context, 'restore', options.dryRun);
+	using extracted = await extractSafely({
+		file,
+		compression: detectCompression(file)!,
+		identity: options.identity,
+		signal,
+	});
+	const [source, root] = [extracted.tree, report.mountpoint];
+	const proposed = addDigests(source, await scanTree(source, {signal}), () => true, signal);
+	const current = await scanTree(root, {signal});
+	// Only files that may be equal have to be read through the mount.
+	const digested = addDigests(
+		root,
+		current,
+		each => mayBeSame(proposed.get(each), current.get(each)),
+		signal,
+	);
+	const all = planRestore(proposed, digested, options.delete ?? false);
+	requireNothingInTheWay(all, 'the archive');
+	const whole: Proposal = {
+		top: '',
+		changes: all.changes,
+		source,
+		proposed,
+		current,
+		times: 'all',
+		conflicts: 'skip',
+	};
+	if (options.inexact !== true)
+		await requireAccepted(context, report, whole, 'To restore the other files, add --inexact.');
+	const {proposal, rejected} =
+		options.inexact === true ? await omitRejected(context, report, whole) : {proposal: whole, rejected: []};
+	const plan = {...all, changes: proposal.changes};
+	printText(
+		context,
+		`${plan.changes.map(formatAction).join('')}${formatInexact(rejected)}${formatCounts(plan)}\n`,
+	);
+	const done = await applyArchive(context, proposal, file, options);
+	printChangesJson(context, plan, done, rejected);
+	return done.left.length + rejected.length === 0 ? EXIT.ok : EXIT.degraded;
 };
 
 const restoreFromHistory = async (
@@ -190,7 +193,7 @@ const restoreFromHistory = async (
 			remedy: `Find the change with \`hfs_config log ${quoteWord(given)}\`. Then give its line, a time or an age, as in: hfs_config restore ${quoteWord(given)} --at '10 minutes ago'`,
 		});
 	const time = at === undefined ? undefined : await resolveAt(context, at);
-	const report = await requireWritable(context, dryRun);
+	const report = await requireWritable(context, 'restore', dryRun);
 	const what = await resolvePathArgument(context, given);
 	const spec = time === undefined ? await resolveVersionSpec(context, what) : undefined;
 	const request = {path: spec?.path ?? what, at: time ?? {version: spec!.version}};
@@ -237,9 +240,10 @@ A file whose current content is not in the history is always left in place.
 PATH@VERSION restores one version of a file. PATH@-1 is the previous one.
 
 An archive is verified completely, and the current tree is saved to another
-archive, before anything changes. Each file is replaced atomically, with owner,
-mode, times, extended attributes and hard links. If the restore is interrupted,
-run it again.
+archive, before anything changes. Files get their owner, mode, times, extended
+attributes and hard links.
+
+A restore is one change, like \`apply\`. It skips files that change meanwhile.
 
 Examples: undo all recent changes; revert a file; preview and restore a backup
   hfs_config restore /etc/hekafs --at '10 minutes ago'

@@ -10,7 +10,7 @@ import {decodeJson} from '../../membership/decode.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {listArchive, unpackArchive} from '../../store/backup/archive.ts';
-import {adjustDirectory, readInodeNumber} from '../../store/backup/apply-restore.ts';
+import {adjustDirectory, readInodeNumber} from '../../store/backup/copy-entry.ts';
 import {fullPath, scanTree} from '../../store/backup/scan.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {parseItem, type QuarantineItem} from '../../repair/quarantine/quarantine-item.ts';

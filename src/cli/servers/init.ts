@@ -1,116 +1,73 @@
 /** `hfs_config init [--from DIR]`: populates an empty config filesystem. */
-import {constants} from 'node:fs';
-import {lstat, open, readdir, readlink} from 'node:fs/promises';
+import {chmodSync, mkdirSync, readdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {EXIT, HekafsError} from '../../system/errors.ts';
-import {encodeInitEntry, INIT_LIMITS, type InitEntry, isInitPath} from '../../cluster/api/control.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {type InitialFile} from '../../heal/initial-tree.ts';
+import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
+import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {escapePath} from '../../store/journal/log.ts';
+import {EXIT, HekafsError, getErrorCode, type ExitCode} from '../../system/errors.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
-import {type RegisterCommand, runOperation} from '../context.ts';
+import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {planApply, scanSource} from '../files/apply-plan.ts';
+import {commitProposal, requireWritable, fetchLines} from '../files/commit.ts';
+import {requireAccepted} from '../files/validate-proposal.ts';
+import {formatCount} from '../format.ts';
 
-const refusalError = (message: string, remedy: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', message, {remedy});
+const populatedError = (names: readonly string[]): HekafsError =>
+	new HekafsError(
+		'HEKAFS_POPULATED',
+		`the config filesystem is already populated (it has ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', …' : ''})`,
+		{
+			remedy: 'init needs an empty filesystem. To add your files, run: hfs_config apply SOURCE PATH',
+		},
+	);
 
-const utf8 = new TextDecoder('utf-8', {fatal: true});
-/** Decodes a name or link target. The request is JSON, which cannot carry bytes that are not UTF-8. */
-const decodeUtf8 = (bytes: Buffer, where: string): string => {
-	try {
-		return utf8.decode(bytes);
-	} catch {
-		throw refusalError(
-			`a name or link target in ${where} is not UTF-8: ${bytes.toString('latin1').replaceAll(/[^ -~]/g, '?')}`,
-			'Rename it, or copy it with cp after init.',
-		);
-	}
+const requireEmpty = (root: string): void => {
+	const names = readdirSync(root, 'buffer')
+		.map(escapePath)
+		.filter(name => name !== METADATA_DIRECTORY);
+	if (names.length > 0) throw populatedError(names.sort());
 };
 
-interface Budget {
-	entries: number;
-	bytes: number;
-}
-
-const consumeBudget = (budget: Budget, resource: keyof Budget, amount: number): void => {
-	budget[resource] -= amount;
-	if (budget[resource] < 0)
-		throw refusalError(
-			`the tree has more than ${INIT_LIMITS[resource]} ${resource}`,
-			'Check that this is the right directory. Initialize with a smaller tree, then copy the rest with cp.',
-		);
-};
-
-/** Never follows a symlink, never blocks on a FIFO, and reads no more than the budget. */
-const readFileBounded = async (path: string, budget: Budget): Promise<Buffer> => {
-	await using file = await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
-	const chunks: Buffer[] = [];
-	for (;;) {
-		const {bytesRead, buffer} = await file.read(Buffer.alloc(65_536), 0, 65_536, null);
-		if (bytesRead === 0) return Buffer.concat(chunks);
-		consumeBudget(budget, 'bytes', bytesRead);
-		chunks.push(buffer.subarray(0, bytesRead));
-	}
-};
-
-const readEntry = async (fullPath: string, path: string, budget: Budget): Promise<InitEntry> => {
-	const stats = await lstat(fullPath);
-	const {uid, gid} = stats;
-	const mode = stats.mode & 0o7777;
-	switch (stats.mode & constants.S_IFMT) {
-		case constants.S_IFDIR:
-			return {kind: 'dir', path, mode, uid, gid};
-		case constants.S_IFREG:
-			if (stats.size > budget.bytes) consumeBudget(budget, 'bytes', stats.size);
-			return {kind: 'file', path, mode, uid, gid, content: await readFileBounded(fullPath, budget)};
-		case constants.S_IFLNK:
-			return {
-				kind: 'symlink',
-				path,
-				uid,
-				gid,
-				target: decodeUtf8(await readlink(fullPath, {encoding: 'buffer'}), fullPath),
-			};
-		default:
-			throw refusalError(
-				`${fullPath} is not a regular file, directory or symbolic link`,
-				'Move it out of the tree. Devices, FIFOs and sockets are not supported.',
-			);
-	}
-};
-
-const walk = async (base: string, path: string, budget: Budget, tree: InitEntry[]): Promise<void> => {
-	const directory = path === '' ? base : join(base, path);
-	const names = await readdir(directory, {encoding: 'buffer'});
-	for (const name of names.map(bytes => decodeUtf8(bytes, directory)).sort()) {
-		const child = path === '' ? name : `${path}/${name}`;
-		if (!isInitPath(child))
-			throw refusalError(
-				`${join(base, child)} has a reserved name or is nested too deeply`,
-				`The top-level names .hekafs, .meta and .glusterfs* are reserved, and the maximum depth is ${INIT_LIMITS.depth}. Move it out of the tree.`,
-			);
-		consumeBudget(budget, 'entries', 1);
-		const entry = await readEntry(join(base, child), child, budget);
-		tree.push(entry);
-		if (entry.kind === 'dir') await walk(base, child, budget, tree);
-	}
-};
-
-/**
- * Reads all entries below a directory, sorted by name, each directory before its contents.
- * @throws HekafsError HEKAFS_REFUSED if the tree is empty, too large or has an unsupported entry; HEKAFS_USAGE if it
- *   cannot be read.
- */
-export const readTree = async (directory: string): Promise<InitEntry[]> => {
-	const tree: InitEntry[] = [];
-	try {
-		await walk(directory, '', {entries: INIT_LIMITS.entries, bytes: INIT_LIMITS.bytes}, tree);
-	} catch (error) {
-		if (error instanceof HekafsError) throw error;
-		throw new HekafsError('HEKAFS_USAGE', `cannot read the directory ${directory}`, {
-			cause: error,
-			remedy: 'Check that the --from directory exists and is readable.',
+const init = async (context: CommandContext, from: string | undefined): Promise<ExitCode> => {
+	const {signal, terminal} = context;
+	const given = from === undefined ? undefined : await scanSource(from, '', signal);
+	if (given?.entries.size === 1)
+		throw new HekafsError('HEKAFS_REFUSED', `${given.directory} is empty`, {
+			remedy: 'Omit --from to use the built-in initial tree.',
 		});
+	using builtIn = new UnpackDirectory();
+	// Cast: only root can serve this socket.
+	for (const entry of (await fetchLines(context, '/v1/initial-tree', {})) as readonly InitialFile[]) {
+		const file = join(builtIn.tree, entry.path);
+		if (entry.kind === 'dir') mkdirSync(file);
+		else writeFileSync(file, entry.content);
+		chmodSync(file, entry.mode);
 	}
-	if (tree.length === 0)
-		throw refusalError(`${directory} is empty`, 'Omit --from to use the built-in initial tree.');
-	return tree;
+	const report = await requireWritable(context, 'init');
+	const root = report.mountpoint;
+	requireEmpty(root);
+	// Whatever another node creates from now on is a conflict.
+	const current = await scanTree(root, {signal, includes: () => false});
+	using copies = new UnpackDirectory();
+	const source = given ?? (await scanSource(builtIn.tree, '', signal));
+	const proposal = planApply(
+		source,
+		{root, current},
+		{perms: true, owner: given !== undefined},
+		copies,
+		signal,
+	);
+	if (given !== undefined) await requireAccepted(context, report, proposal);
+	await commitProposal(context, proposal, 'init').catch((error: unknown) => {
+		if (getErrorCode(error) === 'HEKAFS_CONFLICT') requireEmpty(root);
+		throw error;
+	});
+	const topLevel = proposal.changes.filter(({path}) => !path.includes('/')).length;
+	const text = `initialized the config filesystem: ${formatCount(proposal.changes.length, 'entry', 'entries')}, ${topLevel} at the top level`;
+	terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
+	return EXIT.ok;
 };
 
 /** Registers `hfs_config init`. */
@@ -123,12 +80,5 @@ export const registerInit: RegisterCommand = (program, context) => {
 			'after',
 			'\nExample: import an existing configuration\n  hfs_config init --from /root/config',
 		)
-		.action(
-			context.wrapAction(async (options: {from?: string}) => {
-				const tree =
-					options.from === undefined ? undefined : (await readTree(options.from)).map(encodeInitEntry);
-				await runOperation(context, '/v1/init', tree === undefined ? {} : {tree});
-				return EXIT.ok;
-			}),
-		);
+		.action(context.wrapAction(async (options: {from?: string}) => init(context, options.from)));
 };

@@ -257,10 +257,9 @@ export const runControl = async <P extends OperationPath>(
 	options: ControlClientOptions & {readonly onLine?: (text: string) => void},
 ): Promise<ControlResult> =>
 	await withIdleTimeout(options, async (signal, resetTimer) => {
-		// Unlike other operations, an interrupted init is not resumed at startup, only by the next init.
 		const remedy =
-			route === '/v1/init'
-				? 'Once hekafsd runs again, repeat the same `hfs_config init`. It resumes the operation or starts over.'
+			route === '/v1/commit'
+				? 'The cluster completes or discards the whole change within a minute. Then check `hfs_config log`.'
 				: undefined;
 		const messages = createMessageReader(onProgress, options.onLine, remedy);
 		const sendRequest = async () =>

@@ -5,7 +5,8 @@
 import * as z from 'zod';
 import {addressSchema, counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
 import {commandSchema} from '../../repair/quorum-loss/protocol.ts';
-import {INIT_LIMITS, isInitPath, MAX_TOKEN_TTL_MS, VALIDATE_MAX_BYTES} from './control.ts';
+import {assumeBytePath} from '../../system/util/byte-path.ts';
+import {MAX_TOKEN_TTL_MS, VALIDATE_MAX_BYTES} from './control.ts';
 import {type ControlEndpoint, type PathsOfKind, type RequestOf} from './endpoint.ts';
 import {locksRequestSchema} from './lock-holders.ts';
 
@@ -25,27 +26,12 @@ const version = nonEmpty;
 /** The server whose replicas win if version vectors cannot decide; undefined to apply `--split-brain`. */
 const keep = node.optional();
 
-const ownerId = counterSchema.lt(0xffff_ffff);
-const mode = counterSchema.max(0o7777);
-const initEntry = z.object({path: z.string().refine(isInitPath, 'bad path'), uid: ownerId, gid: ownerId});
-/** Paths must be unique, and each must follow its directory. */
-const initTree = z
-	.array(
-		z.discriminatedUnion('kind', [
-			initEntry.extend({kind: z.literal('dir'), mode}),
-			initEntry.extend({kind: z.literal('file'), mode, content: base64}),
-			initEntry.extend({kind: z.literal('symlink'), target: nonEmpty}),
-		]),
-	)
-	.superRefine((entries, context) => {
-		const kinds = new Map([['', 'dir']]);
-		for (const {path, kind} of entries) {
-			if (kinds.has(path)) context.addIssue(`duplicate path ${path}`);
-			if (kinds.get(path.slice(0, Math.max(0, path.lastIndexOf('/')))) !== 'dir')
-				context.addIssue(`${path} comes before its directory`);
-			kinds.set(path, kind);
-		}
-	});
+/** Relative to the root, with one character per byte. */
+const bytePath = text
+	.refine(value => !/(^|\/)\.\.?(\/|$)|^\/|^\.hekafs(\/|$)/.test(value), 'bad path')
+	.transform(assumeBytePath);
+/** Enough for half a million paths. */
+const TREE_BODY_BYTES = 128 << 20;
 
 /** A handler's HekafsError reaches the client with its code, message and remedy. */
 export const CONTROL_ENDPOINTS = {
@@ -65,12 +51,43 @@ export const CONTROL_ENDPOINTS = {
 	},
 	/** Removes a config server, by default this node, from the server set. */
 	'/v1/retire': {handler: 'control.retire', request: z.object({node: node.optional()})},
-	/** Fills an empty filesystem with an initial tree, by default the built-in one. */
-	'/v1/init': {
-		handler: 'control.init',
-		request: z.object({tree: initTree.optional()}),
-		// Allows for 400 characters of metadata per entry.
-		maxBodyBytes: base64Length(INIT_LIMITS.bytes) + INIT_LIMITS.entries * 400,
+	/** Sends the built-in initial tree, one `InitialFile` per line, once writes are allowed. */
+	'/v1/initial-tree': {handler: 'control.initialTree'},
+	/** Runs a `TransactionRequest`. Sends a `CommitLine` for each conflict, and one for the commit. */
+	'/v1/commit': {
+		handler: 'control.commit',
+		request: z.object({
+			verb: nonEmpty,
+			top: text,
+			author: text,
+			message: text,
+			pid: counterSchema,
+			source: nonEmpty,
+			times: z.enum(['none', 'files', 'all']),
+			conflicts: z.enum(['tree', 'paths', 'skip']),
+			changes: z
+				.array(
+					z.object({
+						what: z.enum(['write', 'adjust', 'remove']),
+						path: bytePath,
+						linkOf: bytePath.optional(),
+					}),
+				)
+				.readonly(),
+			expected: z.array(z.tuple([bytePath, text]).readonly()).readonly(),
+		}),
+		maxBodyBytes: TREE_BODY_BYTES,
+	},
+	/** Sends one line for each result of `Plugins.checkTree`. */
+	'/v1/validate-tree': {
+		handler: 'control.validateTree',
+		request: z.object({root: nonEmpty, paths: z.array(bytePath)}),
+		maxBodyBytes: TREE_BODY_BYTES,
+	},
+	/** Sends each node's `HookReport`s for a transaction, as they arrive. */
+	'/v1/hook-results': {
+		handler: 'deployments.awaitHooks',
+		request: z.object({id: nonEmpty, timeoutMs: counterSchema}),
 	},
 	/** Starts self-heal, resolves split brain, and counts pending heals. */
 	'/v1/heal': {handler: 'control.heal', request: z.object({keep})},
@@ -91,6 +108,8 @@ export const CONTROL_ENDPOINTS = {
 			lines: counterSchema.optional(),
 			/** Whether to include the lock files of the hfs_* scripts. */
 			locks: flag,
+			/** Selects all records of one transaction. Otherwise each transaction has one line. */
+			transaction: text.optional(),
 			/** Whether to keep streaming new records until the client disconnects. */
 			follow: flag,
 		}),

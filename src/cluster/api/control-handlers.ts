@@ -2,13 +2,16 @@
  * Executes the requests of hfs_config. Changes are delegated to src/heal/, and queries to the journal, history and
  * quarantine.
  */
+import {type FileHandle, open} from 'node:fs/promises';
 import os from 'node:os';
+import {basename, dirname} from 'node:path';
+import {type TransactionNote} from '../../store/journal/format.ts';
+import {Transactions} from '../../store/transaction/transactions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type ChangeCoordinator, retryWhileBusy} from '../../heal/reconfigure/coordinator.ts';
 import {describeAction} from '../../heal/reconcile.ts';
 import {type ControllerDecision} from '../../heal/decide.ts';
 import {buildInitialTree} from '../../heal/initial-tree.ts';
-import {initialise} from '../../heal/initialise.ts';
 import {type Journal} from '../../store/journal/journal.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
@@ -21,10 +24,13 @@ import {
 	type LogQuery,
 	mergeLines,
 	escapePath,
+	createTransactionFilter,
 } from '../../store/journal/log.ts';
 import {type Member} from '../../membership/report.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
 import {type PurgeRequest, Purger} from '../../repair/purge/purge.ts';
+import {O} from '../../system/posix/files.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {isOnBtrfs} from '../../gluster/brick-directory.ts';
 import {type Plugins} from '../daemon-plugins.ts';
@@ -32,7 +38,7 @@ import {errnoName} from '../../system/posix/errno.ts';
 import {type Quarantine} from '../../repair/quarantine/quarantine.ts';
 import {type RepairSchedule} from '../../repair/split-brain/repair-schedule.ts';
 import {type Scrubber} from '../../repair/scrub/scrubber.ts';
-import {type ControlContext, type ControlResult, type PlanView} from './control.ts';
+import {type ControlContext, type ControlResult, type PlanView, toAsciiJson} from './control.ts';
 import {HistoryQueries} from './history-queries.ts';
 import {type Service} from './routes.ts';
 import {type ControlRequest} from './control-endpoints.ts';
@@ -62,15 +68,18 @@ const streamLog = async (
 	request: ControlRequest<'/v1/log'>,
 	{line, signal}: ControlContext,
 ): Promise<void> => {
-	const {path, node, uid, sinceMs, lines, locks, follow} = request;
+	const {path, node, uid, sinceMs, lines, locks, follow, transaction} = request;
 	const query: LogQuery = {
 		path: path === undefined ? undefined : Buffer.from(toRootRelativePath(path, mountpoint)),
 		node,
 		uid,
 		sinceMs,
 		locks,
+		transaction,
 	};
-	const emit = (each: LogLine): void => line(JSON.stringify(logLineToJson(each, {errnoName})));
+	const isShown = transaction === undefined ? createTransactionFilter() : () => true;
+	const emit = (each: LogLine): void =>
+		line(JSON.stringify(logLineToJson(each, {errnoName}, transaction !== undefined)));
 	// Records that arrive while the journals are read are buffered. Other nodes' records arrive late, so they may be
 	// duplicates.
 	const sent = new Set<string>();
@@ -86,13 +95,13 @@ const streamLog = async (
 		? [journal.follow(query, each => onLine(each)), memberLog.follow(onMemberLine)]
 		: [];
 	try {
-		const existing = mergeLines([await journal.log(query), memberLines]);
+		const existing = mergeLines([await journal.log(query), memberLines]).filter(isShown);
 		for (const each of lines === undefined ? existing : existing.slice(Math.max(0, existing.length - lines)))
 			emit(each);
 		if (!follow) return;
 		for (const each of existing) if (each.kind === 'record') sent.add(recordKey(each));
 		onLine = each => {
-			if (!sent.delete(recordKey(each))) emit(each);
+			if (!sent.delete(recordKey(each)) && isShown(each)) emit(each);
 		};
 		buffered.forEach(onLine);
 		if (!signal.aborted)
@@ -153,7 +162,8 @@ export interface ControlOptions {
 	readonly repairs: RepairSchedule;
 	readonly purger: Pick<Purger, 'run'>;
 	readonly scrubber: Pick<Scrubber, 'scrub'>;
-	readonly plugins: Pick<Plugins, 'dryRun'>;
+	readonly plugins: Pick<Plugins, 'dryRun' | 'checkTree'>;
+	readonly transactions: Pick<Transactions, 'commit'>;
 	readonly reloader: Reloader;
 	/** Makes changes that bypassed the overlay visible on all nodes; see `Leases.invalidate`. */
 	readonly invalidateLeases: () => Promise<void>;
@@ -167,8 +177,8 @@ export interface Reloader {
 	begin(): Promise<void>;
 }
 
-/** How long `init` waits for another operation on this node to finish. */
-const INIT_WAIT_MS = 15_000;
+/** One line of the response to `/v1/commit`. */
+export type CommitLine = {readonly conflict: BytePath} | {readonly note: TransactionNote};
 
 const HEAL_IN_PROGRESS_NOTE =
 	'The new brick is being healed and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
@@ -181,6 +191,22 @@ const glusterRequiredError = (command: string): HekafsError =>
 			remedy: 'A local directory has no servers. Start hekafsd without --backend.',
 		},
 	);
+
+/**
+ * Opens a temporary directory of hfs_config. Its name is not enough: any user can take it once the client has removed
+ * it, or if the client has another mount namespace, as with systemd's PrivateTmp.
+ */
+const openPrivateDirectory = async (path: string, pid: number): Promise<FileHandle> => {
+	for (const candidate of [path, `/proc/${pid}/root${path}`]) {
+		const directory = await open(candidate, O.RDONLY | O.DIRECTORY | O.NOFOLLOW).catch(() => undefined);
+		const stats = await directory?.stat();
+		if (stats?.uid === 0 && (stats.mode & 0o077) === 0) return directory!;
+		await directory?.close();
+	}
+	throw new HekafsError('HEKAFS_REFUSED', `hekafsd cannot read the private directory ${path}`, {
+		remedy: 'Nothing was changed. Set TMPDIR to a directory that hekafsd can see too.',
+	});
+};
 
 /** The daemon's implementation of the control operations; see CONTROL_ENDPOINTS for each method. */
 export class DaemonControl implements Service<'control'> {
@@ -217,20 +243,10 @@ export class DaemonControl implements Service<'control'> {
 		return {text: await this.#options.changes.retire({...context, subject: node ?? this.#options.node.self})};
 	}
 
-	async init({tree}: ControlRequest<'/v1/init'>, context: ControlContext): Promise<ControlResult> {
-		const init = async (): Promise<ControlResult> =>
-			retryWhileBusy(this.#options.node, context, async () => this.#init(tree, context.progress));
-		return this.#options.history.recordBypass(init);
-	}
-
-	async #init(
-		tree: ControlRequest<'/v1/init'>['tree'],
-		progress: ControlContext['progress'],
-	): Promise<ControlResult> {
-		const {node, members} = this.#options;
+	async initialTree({progress, line}: ControlContext): Promise<ControlResult> {
+		const {node, members, history} = this.#options;
 		const decision = await this.#waitUntilStable(progress);
-		const store = node.current?.store;
-		if (store === undefined || decision.gate !== 'open') {
+		if (decision.gate !== 'open') {
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
 				`writes are refused now: ${decision.reasons.map(r => r.text).join('; ')}`,
@@ -239,26 +255,35 @@ export class DaemonControl implements Service<'control'> {
 				},
 			);
 		}
-		const entries =
-			tree ??
-			buildInitialTree({
-				filesystemId: node.state?.filesystemId,
-				servers: node.state?.set.servers ?? [],
-				// The member list does not include this node.
-				members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
-			});
-		progress('writing the initial tree');
-		const onWritten = (done: number): void => progress('writing the initial tree', done, entries.length);
-		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
-		const count = await node.runExclusive(INIT_WAIT_MS, async () =>
-			// An init that fails may have published some entries too.
-			initialise(store, entries, `${node.self}-${process.pid}`, onWritten).finally(
-				this.#options.invalidateLeases,
-			),
-		);
-		return {
-			text: `initialized the config filesystem: ${entries.length} ${entries.length === 1 ? 'entry' : 'entries'}, ${count} at the top level`,
-		};
+		const entries = buildInitialTree({
+			filesystemId: node.state?.filesystemId,
+			servers: node.state?.set.servers ?? [],
+			// The member list does not include this node.
+			members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
+		});
+		// The history begins with its first scan, which should precede the first change.
+		if (history.report().since === null) await history.scan('', 0).catch(() => history.requestScan());
+		for (const entry of entries) line(JSON.stringify(entry));
+		return {text: ''};
+	}
+
+	async commit(request: ControlRequest<'/v1/commit'>, context: ControlContext): Promise<ControlResult> {
+		await this.#waitForSwitch(context);
+		await using directory = await openPrivateDirectory(dirname(request.source), request.pid);
+		const source = `/proc/self/fd/${directory.fd}/${basename(request.source)}`;
+		const {note, conflicts} = await this.#options.transactions.commit({...request, source}, context);
+		const lines: CommitLine[] = [...conflicts.map(conflict => ({conflict})), ...(note ? [{note}] : [])];
+		for (const each of lines) context.line(toAsciiJson(each));
+		return {text: ''};
+	}
+
+	async validateTree(
+		{root, paths}: ControlRequest<'/v1/validate-tree'>,
+		{line}: ControlContext,
+	): Promise<ControlResult> {
+		await using _checked = await openPrivateDirectory(dirname(root), process.pid);
+		for await (const rejection of this.#options.plugins.checkTree(root, paths)) line(toAsciiJson(rejection));
+		return {text: ''};
 	}
 
 	async heal({keep}: ControlRequest<'/v1/heal'>, {progress}: ControlContext): Promise<ControlResult> {

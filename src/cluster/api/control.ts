@@ -2,48 +2,9 @@
 import path from 'node:path';
 import {type NodeUuid} from '../../membership/ids.ts';
 
-interface InitEntryBase {
-	/** Relative to the root of the config filesystem, in UTF-8. */
-	readonly path: string;
-	readonly uid: number;
-	readonly gid: number;
-}
-
-/** An entry of the tree that `hfs_config init --from DIR` sends. A directory precedes its entries. */
-export type InitEntry =
-	| (InitEntryBase & {readonly kind: 'dir'; readonly mode: number})
-	| (InitEntryBase & {readonly kind: 'file'; readonly mode: number; readonly content: Buffer})
-	| (InitEntryBase & {readonly kind: 'symlink'; readonly target: string});
-
-/** Top-level names that belong to HekaFS, or to GlusterFS: `.meta` in a mount, `.glusterfs*` on a brick. */
-const isReserved = (name: string): boolean =>
-	name === '.hekafs' || name === '.meta' || name.startsWith('.glusterfs');
-
-/** Limits of an initial tree, sized for configuration rather than bulk data. */
-export const INIT_LIMITS = {entries: 10_000, bytes: 16 * 1024 * 1024, depth: 32} as const;
-
-/**
- * Whether a path is relative, has no `.`, `..`, empty or overlong component, and does not start with a reserved name.
- */
-export const isInitPath = (path: string): boolean => {
-	const names = path.split('/');
-	return (
-		names.length <= INIT_LIMITS.depth &&
-		!isReserved(names[0]!) &&
-		names.every(
-			name =>
-				name !== '' &&
-				name !== '.' &&
-				name !== '..' &&
-				!name.includes('\0') &&
-				Buffer.byteLength(name) <= 255,
-		)
-	);
-};
-
-/** Converts an entry to its JSON form, with the content in base64. */
-export const encodeInitEntry = (entry: InitEntry) =>
-	entry.kind === 'file' ? {...entry, content: entry.content.toString('base64')} : entry;
+/** Encodes a line with `BytePath`s, which have one character per byte. The client would replace control characters. */
+export const toAsciiJson = (value: object): string =>
+	JSON.stringify(value).replaceAll(/[\u007f-\u00ff]/g, each => `\\u00${each.charCodeAt(0).toString(16)}`);
 
 /** The connection to the client of one operation. */
 export interface ControlContext {

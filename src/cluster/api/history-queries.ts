@@ -14,6 +14,7 @@ import {
 	listLinkedOutside,
 	type PastEntry,
 	type PastTree,
+	alignToRequest,
 } from '../../store/history/past-tree.ts';
 import {
 	toWallTime,
@@ -27,7 +28,7 @@ import {S_IFDIR} from '../../system/posix/statx.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {type ControlContext, type PastTime} from './control.ts';
+import {type ControlContext, type PastTime, toAsciiJson} from './control.ts';
 import {type ControlRequest} from './control-endpoints.ts';
 
 /** A listing waits only for the events that a writer flushes on request, or every second. */
@@ -69,10 +70,6 @@ export interface PastTreeSummary extends Pick<PastTree, 'gaps'>, Pick<ResolvedTi
 	readonly timeMs: number;
 	readonly nowMs: number;
 }
-
-/** The client replaces control characters in a line, and a `BytePath` has one character per byte. */
-const toAsciiJson = (value: PastTreeLine): string =>
-	JSON.stringify(value).replaceAll(/[\u007f-\u00ff]/g, each => `\\u00${each.charCodeAt(0).toString(16)}`);
 
 /** Rounds up, so that `--at` with the result includes the change. */
 const formatTime = (timeMs: number): string => new Date(Math.ceil(timeMs)).toISOString();
@@ -218,7 +215,9 @@ export class HistoryQueries {
 					: await this.#resolveTime(view, at, requestMs);
 			const periods = [...view.timelines.periods, history.clock.describePeriod()];
 			const toWall = (clusterMs: number): number => toWallTime({periods}, clusterMs);
-			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, timeMs);
+			const tree = version
+				? buildVersionTree(view, version)
+				: buildPastTree(view.timelines, path, alignToRequest(view.timelines, timeMs));
 			const inexact = [...tree.inexact];
 			for (const entry of tree.entries) {
 				signal.throwIfAborted();

@@ -144,11 +144,20 @@ export const PEER_ENDPOINTS = {
 		request: locksRequestSchema,
 		reply: nodeLocksSchema,
 	},
-	/** Flushes this node's records for a query of the history, or holds its changes for a backup. */
+	/** The results of the hooks that a transaction has triggered on this node. */
+	'/v1/peer/hook-results': {
+		handler: 'deployments.getHookResults',
+		request: z.object({id: z.string()}),
+		reply: z.object({
+			isComplete: z.boolean(),
+			results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
+		}),
+	},
+	/** Prepares this node for a query of the history, a backup or a transaction; see `QuiesceRequest`. */
 	'/v1/peer/quiesce': {
 		handler: 'quiescer.handle',
 		request: z.discriminatedUnion('kind', [
-			z.object({kind: z.enum(['flush', 'ping'])}),
+			z.object({kind: z.enum(['flush', 'ping', 'withdraw', 'follow'])}),
 			z.object({kind: z.enum(['hold', 'release']), id: z.uuid()}),
 		]),
 		reply: z.object({startedMs: z.number(), counter: z.number()}),

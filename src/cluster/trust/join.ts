@@ -1,7 +1,7 @@
 /** The new node's side of `hfs_config join`: presents the token to its issuer, installs the keyring, and waits for the mount. */
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {retryWhileBusy} from '../../heal/reconfigure/coordinator.ts';
-import {holdsInitialTreeOnly} from '../../heal/initialise.ts';
+import {holdsInitialTreeOnly} from '../../heal/unused-filesystem.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {archiveBrick, describeArchive} from '../../heal/local-brick.ts';
 import {type ControlContext} from '../api/control.ts';

@@ -61,6 +61,11 @@ export class HookSchedule {
 		return this.#lastSuccess;
 	}
 
+	/** Whether the last scan has found changes for which no run has started. */
+	get hasChanges(): boolean {
+		return this.#changed;
+	}
+
 	get isFailing(): boolean {
 		return this.#failures >= MAX_HOOK_ATTEMPTS;
 	}

@@ -204,6 +204,8 @@ class Hook {
 	readonly #saveLock = pLimit(1);
 	/** Since when a run that is due has waited for replacements. */
 	#deferredSinceMs: number | undefined;
+	/** The callers of `observeNextRun`. */
+	readonly #observers: Array<(result: HookResult | undefined) => void> = [];
 	#stopped = false;
 	#succeeded = 0;
 	#failed = 0;
@@ -255,6 +257,16 @@ class Hook {
 		const before = this.#schedule.state;
 		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
 		if (this.#schedule.state !== before) this.#options.changed();
+		if (!this.#schedule.hasChanges) for (const resolve of this.#observers.splice(0)) resolve(undefined);
+	}
+
+	/**
+	 * Call before `recordScan`.
+	 * @returns The result of the next run; undefined if the hook does not run for these paths.
+	 */
+	async observeNextRun(paths: readonly BytePath[]): Promise<HookResult | undefined> {
+		if (!paths.some(path => this.#matches(decodePath(path)))) return undefined;
+		return new Promise(resolve => this.#observers.push(resolve));
 	}
 
 	isDue(nowMs: number): boolean {
@@ -300,7 +312,9 @@ class Hook {
 		const at = new Date().toISOString();
 		const {changed, log} = this.#options;
 		changed();
+		const observers = this.#observers.splice(0);
 		const result = await this.#verifyAndRun(paths);
+		for (const resolve of observers) resolve(result);
 		if (this.#stopped) return;
 		this.#recordResult(paths.length, at, result);
 		const succeeded = result.problem === undefined;

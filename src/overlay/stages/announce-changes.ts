@@ -11,16 +11,20 @@ export const withAnnouncements = (
 	ops: FilesystemOps,
 	lease: LeaseClient,
 	writes: Pick<WriteCounts, 'has'>,
+	isDirectory: (nodeid: number) => boolean = () => false,
 ): FilesystemOps => {
 	const change =
-		<A extends readonly unknown[], T>(
+		<A extends readonly [Caller, ...unknown[]], T>(
 			operation: (...args: A) => T | Errno,
 			describe: NoInfer<(...args: A) => ChangeSubject>,
 			undo: (granted: T) => void = () => undefined,
 		) =>
 		(...args: A): T | Errno =>
 			lease.change(
-				describe(...args),
+				{
+					...describe(...args),
+					needsPermission: args[0].uid !== 0 && typeof args[1] === 'number' && isDirectory(args[1]),
+				},
 				() => operation(...args),
 				result => isErrno(result) || undo(result),
 			);

@@ -16,7 +16,7 @@ import {close, O} from '../../system/posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
 import {DT} from '../../system/posix/names.ts';
 import {getFileType} from '../../system/posix/statx.ts';
-import {type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, joinPath, toBytePath, getParentPath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {ListedNames, hashName} from '../passthrough/listed-names.ts';
@@ -80,6 +80,7 @@ class MirrorLocator {
 	readonly #ctx: ThreadContext;
 	readonly #view: MirrorReader;
 	readonly #recent: RecentFiles | undefined;
+	#uncommitted = {generation: 0, name: new Set<BytePath>(), listing: new Set<BytePath>()};
 
 	constructor(ctx: ThreadContext, view: MirrorReader, recent: RecentFiles | undefined) {
 		this.#recent = recent;
@@ -90,6 +91,17 @@ class MirrorLocator {
 	/** Whether the mirror has replaced the mount. Otherwise it serves under a lease, and is current. */
 	get isOffline(): boolean {
 		return mirrorSerial(this.#ctx.root.generation) !== 0;
+	}
+
+	/** Whether a name or a listing would show the state before a transaction, of which the mirror may have a part. */
+	lacksCommit(what: 'name' | 'listing', path: BytePath): boolean {
+		if (!this.isOffline) return false;
+		const {generation} = this.#ctx.root;
+		if (generation !== this.#uncommitted.generation) {
+			const paths = this.#view.listUncommitted();
+			this.#uncommitted = {generation, name: new Set(paths), listing: new Set(paths.map(getParentPath))};
+		}
+		return this.#uncommitted[what].has(path);
 	}
 
 	/**
@@ -128,6 +140,7 @@ class MirrorLocator {
 		const path = joinPath(directory.path, toBytePath(name));
 		const seen = this.isOffline ? this.#ctx.dirtyQueue.getSeenName(path) : undefined;
 		if (seen === 'absent') return ENOENT;
+		if (this.lacksCommit('name', path)) return EROFS;
 		return this.#reconcile(
 			seen === undefined ? this.#refuseIfOutdated(this.#at(path)) : EROFS,
 			{parent, name},
@@ -376,6 +389,7 @@ export const mirrorOperations = (
 			withHandle(fh, () =>
 				withInode(nodeid, found =>
 					withFile(found, directory => {
+						if (locator.lacksCommit('listing', found.path)) return EROFS;
 						const from = names.resume(fh, getGeneration(), offset);
 						if (from === undefined) return ESTALE;
 						const result = list(directory, found.path, from, sink);

@@ -12,7 +12,7 @@ import {encodeTarStream} from '../../store/backup/create.ts';
 import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
-import {holdsInitialTreeOnly} from '../../heal/initialise.ts';
+import {holdsInitialTreeOnly} from '../../heal/unused-filesystem.ts';
 import {archiveBrick, describeArchive} from '../../heal/local-brick.ts';
 import {becomeRetired} from '../../heal/reconcile.ts';
 import {type ClusterObservation} from '../../heal/reconfigure/plan.ts';

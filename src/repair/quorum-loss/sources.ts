@@ -6,6 +6,8 @@ import {crc32} from 'node:zlib';
 import {PATH_BYTES_MAX} from '../../store/backup/create.ts';
 import {quotePath, readMirror, readMount, type TreeEntry} from '../../store/backup/read-tree.ts';
 import {fullPath, toScannedFile} from '../../store/backup/scan.ts';
+import {MirrorReader} from '../../store/mirror/reader.ts';
+import {TRANSACTIONS} from '../../store/transaction/directory.ts';
 import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {isBlamingForData} from '../../gluster/data-blame.ts';
 import {checkBrick} from '../../gluster/brick-directory.ts';
@@ -42,7 +44,7 @@ type DefectListener = (defect: string) => void;
 
 /** The names in `.hekafs/` that describe the old servers and operations in progress. All others are carried over. */
 const OBSOLETE_METADATA =
-	/^(set|markers|change|lock|keep-locks|renames|writers(\.lock)?|staging|init|returned-.*)$/;
+	/^(set|markers|change|lock|keep-locks|renames|writers(\.lock)?|staging|init|transactions|returned-.*)$/;
 
 const isUserPath = (path: BytePath): boolean =>
 	path !== INTERNAL_METADATA.directory &&
@@ -142,6 +144,12 @@ export async function* readPart(
 	yield* readSource(directory, part, onDefect);
 }
 
+const hasUnfinishedCommit = async ({kind, directory}: SourceDirectory): Promise<boolean> =>
+	(kind === 'mirror'
+		? new MirrorReader(directory).listUncommitted()
+		: await listNames(join(directory, TRANSACTIONS))
+	).length > 0;
+
 const DEFECT_EXAMPLES = 5;
 
 /** Reads a whole brick or mirror, and summarizes it. @throws HekafsError HEKAFS_REFUSED if its root is unreadable. */
@@ -155,6 +163,8 @@ export const scanSource = async ({
 	const onDefect = (defect: string): void => {
 		if (++omitted <= DEFECT_EXAMPLES) defects.push(defect);
 	};
+	if (await hasUnfinishedCommit({kind, directory}))
+		onDefect('it may have only a part of the last apply or restore; repeat that command afterwards');
 	// Self-heal may be running. That matters only when the source is copied.
 	for await (const {path, statx, content} of readSource(directory, kind, onDefect, () => undefined)) {
 		const file = toScannedFile(statx);

@@ -1,14 +1,17 @@
 /**
  * Scans the names and attributes of a directory tree, for a restore.
  */
-import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
+import {isMissing} from '../../system/backing/files.ts';
+import {readCtimeMs} from '../../system/backing/read-cache.ts';
+import {close, openat, O} from '../../system/posix/files.ts';
+import {listNames} from '../mirror/store.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {Errno, errnoName, hasErrorCode} from '../../system/posix/errno.ts';
-import {AT, AT_FDCWD, cstring} from '../../system/posix/libc.ts';
+import {errnoName, isErrno, getErrno} from '../../system/posix/errno.ts';
+import {AT, AT_FDCWD, cstring, toCString} from '../../system/posix/libc.ts';
 import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {getIno, getSize} from '../mirror/record.ts';
-import {type BytePath, joinPath, pathToBytes, splitNames, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, joinPath, pathToBytes, splitNames} from '../../system/util/byte-path.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
@@ -25,6 +28,8 @@ export interface ScannedFile {
 	readonly size: number;
 	readonly ino: bigint;
 	readonly mtime: {readonly sec: bigint; readonly nsec: number};
+	/** In ms since the epoch. */
+	readonly ctimeMs?: number;
 }
 
 /** Entries by relative path, with the root as the empty string. Each directory precedes its contents. */
@@ -48,6 +53,7 @@ export const toScannedFile = (attributes: Buffer): ScannedFile => ({
 	gid: attributes.readUInt32LE(STATX.gid),
 	size: getSize(attributes),
 	ino: getIno(attributes),
+	ctimeMs: readCtimeMs(attributes),
 	mtime: {sec: attributes.readBigInt64LE(STATX.mtimeSec), nsec: attributes.readUInt32LE(STATX.mtimeNsec)},
 });
 
@@ -56,42 +62,44 @@ const unreadableError = (path: Buffer, detail: string): HekafsError =>
 		remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 	});
 
-const isGone = (error: unknown): boolean => hasErrorCode(error, 'ENOENT', 'ENOTDIR');
-
 /**
  * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during
  * the scan are omitted.
- * @param options `top` limits the scan to one path, its ancestors and its contents.
+ * @param options `top` limits the scan to one path, its ancestors and its contents. `includes` selects the entries
+ *   below the root, by default all but the internal metadata.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
 export const scanTree = async (
 	root: string,
-	{signal, top = ''}: {readonly signal: AbortSignal; readonly top?: BytePath},
+	{
+		signal,
+		top = '',
+		includes = path => path !== METADATA_DIRECTORY,
+	}: {readonly signal: AbortSignal; readonly top?: BytePath; readonly includes?: (path: BytePath) => boolean},
 ): Promise<TreeScan> => {
 	const entries = new Map<BytePath, ScannedFile>();
 	const statxBuffer = Buffer.alloc(STATX_SIZE);
-	const visit = async (path: BytePath): Promise<void> => {
+	// The walk uses descriptors, so that it follows no symbolic link and looks each name up once.
+	const visit = async (path: BytePath, parent: number, name: Buffer): Promise<void> => {
 		if (entries.size % YIELD_EVERY === 0) await turn();
 		signal.throwIfAborted();
-		const full = fullPath(root, path);
-		const result = statx(AT_FDCWD, cstring(full), AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
-		if (result === Errno.ENOENT && path !== '') return;
-		if (result < 0) throw unreadableError(full, errnoName(result));
+		const result = statx(parent, name, AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
+		if (isMissing(result) && path !== '') return;
+		if (result < 0) throw unreadableError(fullPath(root, path), errnoName(result));
 		const entry = toScannedFile(statxBuffer);
 		entries.set(path, entry);
 		if (entry.kind !== 'directory') return;
+		const fd = openat(parent, name, O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
 		const next = splitNames(top)[splitNames(path).length];
-		let names: BytePath[];
 		try {
-			names =
-				next !== undefined ? [next] : (await readdir(full, {encoding: 'buffer'})).map(toBytePath).sort();
-		} catch (error) {
-			if (isGone(error)) return;
-			throw unreadableError(full, (error as Error).message);
+			const names = isErrno(fd) ? fd : next === undefined ? await listNames(fd).catch(getErrno) : [next];
+			if (isErrno(names) && !isMissing(names)) throw unreadableError(fullPath(root, path), errnoName(names));
+			for (const each of isErrno(names) ? [] : names.sort())
+				if (includes(joinPath(path, each))) await visit(joinPath(path, each), fd, toCString(each));
+		} finally {
+			if (fd >= 0) close(fd);
 		}
-		for (const name of names)
-			if (path !== '' || name !== METADATA_DIRECTORY) await visit(joinPath(path, name));
 	};
-	await visit('');
+	await visit('', AT_FDCWD, cstring(`${root}/.`));
 	return entries;
 };

@@ -1,4 +1,4 @@
-/** The private temporary directory into which a restore extracts its archive. */
+/** The private temporary directory in which hfs_config extracts an archive or prepares a change. */
 import {
 	closeSync,
 	constants,
@@ -48,11 +48,12 @@ export class UnpackDirectory implements Disposable {
 
 	/**
 	 * Creates the directory, after removing those of killed restores.
+	 * @param parent Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 	 * @throws The system error.
 	 */
-	constructor(parent: string) {
+	constructor(parent = process.env['TMPDIR'] ?? '/var/tmp') {
 		for (const name of readdirSync(parent)) if (NAME.test(name)) removeIfAbandoned(path.join(parent, name));
-		this.#directory = mkdtempSync(path.join(parent, `${PREFIX}${process.pid}-`));
+		this.#directory = mkdtempSync(path.resolve(parent, `${PREFIX}${process.pid}-`));
 		this.#fd = openSync(this.#directory, OPEN_FLAGS);
 		// If the filesystem has no locks, no other restore gets the lock either.
 		flock(this.#fd, LOCK.EX);

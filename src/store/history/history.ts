@@ -83,6 +83,8 @@ export interface HistoryOptions
 	readonly onPurges: (timelines: Timelines) => Promise<void>;
 	/** Calls `flushForQuery` on any node. Resolves with its `startedMs`, or with undefined after a failure. */
 	readonly flushWriter: (node: string) => Promise<number | undefined>;
+	/** Keeps scans from recording a part of a transaction; see `BarrierWatcher`. */
+	readonly barriers?: {isBarred(): Promise<boolean>; wait(): Promise<void>};
 	/** Lists the announcements in the volume. Undefined with a local backend, which has none. */
 	readonly listAnnounced: (() => Promise<readonly AnnouncedPeriod[]>) | undefined;
 }
@@ -98,8 +100,6 @@ const DEFERRED_MAX_BYTES = 32 << 10;
 const CALL_TIMEOUT_MS = 10_000;
 /** How long a withdrawal, a reload or a shutdown waits for the events. */
 const FLUSH_TIMEOUT_MS = 2000;
-/** How long `recordBypass` waits for its scan, which then continues in the background. */
-const BYPASS_WAIT_MS = 3000;
 /** How long a query waits for files that are being written to be closed, or to be recorded as idle. */
 const OPEN_FILE_WAIT = {intervalMs: 10, timeoutMs: 1000};
 /** A writer that does not respond still renews its announcement every 5 s, and writes its events before that. */
@@ -306,26 +306,6 @@ export class History {
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
 	requestScan(): void {
 		this.#needs = {check: true, scan: true};
-	}
-
-	/**
-	 * Runs a change that bypasses the overlay, and records its result with a scan. If the tree is empty, a scan before the
-	 * change also proves that it has been empty until then.
-	 * @throws The errors of `change`. A failed scan is repeated in the background.
-	 */
-	async recordBypass<T>(change: () => Promise<T>): Promise<T> {
-		const scan = async (): Promise<unknown> =>
-			this.scan('', FLUSH_TIMEOUT_MS).catch(() => this.requestScan());
-		const names = await this.#getFiles('history-reader')
-			?.list('')
-			.catch(() => null);
-		if (this.isWritable && names?.every(name => name === '.hekafs') === true) await scan();
-		const result = await change().catch((error: unknown) => {
-			this.requestScan();
-			throw error;
-		});
-		await withTimeout(scan(), BYPASS_WAIT_MS, () => undefined);
-		return result;
 	}
 
 	/**
@@ -578,29 +558,34 @@ export class History {
 	}
 
 	async #scan(view: HistoryView, path: BytePath, waitMs: number): Promise<readonly BytePath[]> {
-		const {limits} = this.#options;
+		const {limits, barriers} = this.#options;
 		const startMs = await this.now();
 		const backing = this.#requireBacking('history-reader');
 		/** How much more may be queued before the free space is measured again. */
 		let allowedBytes = 0;
+		const observe: TreeScannerOptions['observe'] = async read => {
+			let isBarred = false as boolean;
+			await this.#writer.observe(async () => {
+				const change = await read();
+				isBarred = change !== undefined && (await barriers?.isBarred()) === true;
+				if (change === undefined || isBarred) return undefined;
+				const bytes = measureChange(change);
+				if (bytes > allowedBytes) {
+					await this.#requireSpace(this.#writer.pendingBytes + bytes + CHUNK_BYTES);
+					allowedBytes = bytes + CHUNK_BYTES;
+				}
+				allowedBytes -= bytes;
+				return change;
+			});
+			if (isBarred) return barriers!.wait().then(async () => observe(read));
+			if (this.#writer.pendingBytes >= BATCH_BYTES) await this.#writer.flush();
+		};
 		const scanner = new TreeScanner({
 			...view,
 			backing,
 			fileLimitBytes: limits.fileLimitBytes,
 			isUp: this.#options.isUp,
-			observe: async read => {
-				await this.#writer.observe(async () => {
-					const change = await read();
-					const bytes = change === undefined ? 0 : measureChange(change);
-					if (bytes > allowedBytes) {
-						await this.#requireSpace(this.#writer.pendingBytes + bytes + CHUNK_BYTES);
-						allowedBytes = bytes + CHUNK_BYTES;
-					}
-					allowedBytes -= bytes;
-					return change;
-				});
-				if (this.#writer.pendingBytes >= BATCH_BYTES) await this.#writer.flush();
-			},
+			observe,
 		});
 		let missed: readonly BytePath[] = [path];
 		let finishedMs = 0;

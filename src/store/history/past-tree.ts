@@ -229,3 +229,23 @@ export const findTimeOfRecord = (
 	}
 	return times.length === 0 ? undefined : Math.min(...times);
 };
+
+/** Enough for a million events. A node that has lost its state uses its counters again, but not this soon. */
+const REQUEST_SPAN_MS = 1000;
+
+/** Moves a time that lies between the events of one request or transaction to just before the first of them. */
+export const alignToRequest = ({names, inodes}: Timelines, timeMs: number): number => {
+	const all = [...inodes.values(), ...[...names.values()].flatMap(entries => [...entries.values()])];
+	const listNeighbours = (offset: number): TimelineEntry[] =>
+		all
+			.flatMap<TimelineEntry>(timeline => timeline[findIndexBefore(timeline, timeMs) + offset] ?? [])
+			.filter(({counter}) => counter !== undefined);
+	const unfinished = new Set(listNeighbours(1).map(({node, counter}) => `${node} ${counter}`));
+	return listNeighbours(0).reduce(
+		(earliest, each) =>
+			unfinished.has(`${each.node} ${each.counter}`) && timeMs - each.timeMs < REQUEST_SPAN_MS
+				? Math.min(earliest, each.timeMs)
+				: earliest,
+		timeMs,
+	);
+};

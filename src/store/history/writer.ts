@@ -218,7 +218,14 @@ export class HistoryWriter {
 			await this.#synchronizeAndAssign();
 			while (this.#timed.length > 0) {
 				let bytes = 0;
-				const end = this.#timed.findIndex(({change}) => (bytes += measureChange(change)) >= BATCH_BYTES);
+				// A crash must not separate the names of one request. New inodes precede them, and are unreachable until then.
+				const end = this.#timed.findIndex(
+					({change, counter}, i) =>
+						(bytes += measureChange(change)) >= BATCH_BYTES &&
+						(counter === undefined ||
+							getData(change) !== undefined ||
+							counter !== this.#timed[i + 1]?.counter),
+				);
 				const batch = this.#timed.slice(0, end < 0 ? undefined : end + 1);
 				const lineageId = this.#lineageId;
 				const write = async () => this.#options.writing(async files => this.#write(files, batch, lineageId));

@@ -152,6 +152,23 @@ export type ChangedInodes = readonly [
 	toDirectory: string | null,
 ];
 
+/** Describes a transaction in each of its records. */
+export interface TransactionNote {
+	/** 12 hexadecimal digits. */
+	readonly id: string;
+	/** The subcommand of hfs_config. */
+	readonly verb: string;
+	/** Contains all changes. Relative to the root. */
+	readonly top: string;
+	/** `user@host`. Another node than this may have completed and recorded the transaction. */
+	readonly author: string;
+	readonly message: string;
+	/** The number of its records. */
+	readonly changes: number;
+	/** A wall time after all earlier changes to its paths and before the commit, in ms since the epoch. */
+	readonly beforeMs: number;
+}
+
 /** A user request that changed the filesystem, or attempted to. */
 export interface JournalRecord {
 	readonly counter: number;
@@ -183,6 +200,8 @@ export interface JournalRecord {
 	readonly inodes?: ChangedInodes;
 	/** The inode number of the file that a `rename` has replaced, if any. Requires `inodes`. */
 	readonly replaced?: string;
+	/** Requires `inodes`. */
+	readonly transaction?: TransactionNote;
 }
 
 /** The first frame of a segment. */
@@ -242,7 +261,8 @@ export const encodeRecord = (r: JournalRecord): Buffer => {
 		after && [after.ino, after.size, after.mtimeSec, after.mtimeNsec, after.mode, after.uid, after.gid],
 		...(r.validator === undefined && r.inodes === undefined ? [] : [r.validator ?? null]),
 		...(r.inodes === undefined ? [] : [r.inodes]),
-		...(r.inodes === undefined || r.replaced === undefined ? [] : [r.replaced]),
+		...(r.inodes === undefined || (r.replaced ?? r.transaction) === undefined ? [] : [r.replaced ?? null]),
+		...(r.transaction === undefined ? [] : [r.transaction]),
 	]);
 };
 
@@ -255,6 +275,14 @@ const isOperation = (value: unknown): value is Operation => JOURNAL_OPERATIONS.s
 const isIno = (value: unknown): value is string => typeof value === 'string' && /^[0-9a-f]{16}$/.test(value);
 const isChangedInodes = (value: unknown): boolean =>
 	Array.isArray(value) && value.length === 3 && value.every(each => each === null || isIno(each));
+
+const isTransactionNote = (value: unknown): boolean => {
+	if (typeof value !== 'object' || value === null) return false;
+	const {id, verb, top, author, message, changes, beforeMs} = value as Record<string, unknown>;
+	return (
+		[id, verb, top, author, message].every(text => typeof text === 'string') && areCounts(changes, beforeMs)
+	);
+};
 
 const readState = (value: unknown): FileState | null | undefined => {
 	if (value === null) return null;
@@ -297,6 +325,8 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 		Object.assign(record, {validator: values[VALIDATOR_INDEX]});
 	if (isChangedInodes(values[INODES_INDEX])) Object.assign(record, {inodes: values[INODES_INDEX]});
 	if (isIno(values[INODES_INDEX + 1])) Object.assign(record, {replaced: values[INODES_INDEX + 1]});
+	if (isTransactionNote(values[INODES_INDEX + 2]))
+		Object.assign(record, {transaction: values[INODES_INDEX + 2]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 

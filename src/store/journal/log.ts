@@ -1,7 +1,7 @@
 /** Merges the journals of all nodes into one audit trail, filters it, and formats its lines as JSON. Pure. */
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {type SegmentItem, type JournalRecord} from './format.ts';
+import {type SegmentItem, type JournalRecord, type TransactionNote} from './format.ts';
 
 export interface LogQuery {
 	/** Selects this path and everything below it. Relative to the root, without a leading slash. */
@@ -14,6 +14,8 @@ export interface LogQuery {
 	 * thirty.
 	 */
 	readonly locks?: boolean | undefined;
+	/** Selects the records of the transaction with this ID. */
+	readonly transaction?: string | undefined;
 }
 
 /** A change to the cluster's keyring, made on `node`. Derived from the keyring, not from a journal. */
@@ -66,8 +68,21 @@ const isAtOrBelow = (path: Uint8Array | null, wanted: Uint8Array): boolean => {
 export const isScriptLockRecord = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boolean =>
 	isAtOrBelow(path, LOCKS) && (to === null || isAtOrBelow(to, LOCKS));
 
+const getTransaction = (line: LogLine): TransactionNote | undefined =>
+	line.kind === 'record' ? line.record.transaction : undefined;
+
+/** Returns a filter that passes only the first line of each transaction, and all other lines. */
+export const createTransactionFilter = (): ((line: LogLine) => boolean) => {
+	const ids = new Set<string>();
+	return line => {
+		const id = getTransaction(line)?.id;
+		return id === undefined || ids.size < ids.add(id).size;
+	};
+};
+
 /** Whether a line matches a query. Gaps pass the path and user filters, since missing records could concern any. */
 export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
+	if (query.transaction !== undefined && getTransaction(line)?.id !== query.transaction) return false;
 	if (query.node !== undefined && line.node !== query.node) return false;
 	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
 	if (line.kind === 'member') return query.path === undefined && (query.uid ?? 0) === 0;
@@ -192,8 +207,15 @@ interface LogNames {
 	readonly errnoName: (errno: number) => string;
 }
 
-/** Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail"). */
-export const logLineToJson = (line: LogLine, {errnoName}: LogNames): Readonly<Record<string, unknown>> => {
+/**
+ * Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail").
+ * @param isDetailed Whether a transaction's record stands for its own path, instead of for the whole transaction.
+ */
+export const logLineToJson = (
+	line: LogLine,
+	{errnoName}: LogNames,
+	isDetailed = false,
+): Readonly<Record<string, unknown>> => {
 	const base = {kind: line.kind, node: line.node, time: new Date(line.timeMs).toISOString()};
 	if (line.kind === 'missing') return {...base, from: line.from, to: line.to};
 	if (line.kind === 'cut-off') return base;
@@ -216,5 +238,13 @@ export const logLineToJson = (line: LogLine, {errnoName}: LogNames): Readonly<Re
 		...(r.operation === 'write' ? {writes: r.writes, bytes: r.bytes} : {}),
 		...(r.validator === undefined ? {} : {validator: escapePath(Buffer.from(r.validator))}),
 		...(r.after === null ? {} : {after: r.after}),
+		...(r.transaction && {transaction: r.transaction}),
+		...(r.transaction &&
+			!isDetailed && {
+				operation: r.transaction.verb,
+				path: escapePath(Buffer.from(r.transaction.top)),
+				to: undefined,
+				after: undefined,
+			}),
 	};
 };

@@ -4,6 +4,7 @@ import createDebug from 'debug';
 import pLimit from 'p-limit';
 import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {type AnnouncedPeriod} from '../history/history.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {type Gate} from '../../membership/gate.ts';
@@ -180,6 +181,19 @@ export class Leases {
 	async listAnnounced(): Promise<readonly AnnouncedPeriod[]> {
 		const directory = this.#getDirectory(this.#options.mount()?.generation);
 		return readAnnouncedPeriods(directory, await directory.list(undefined));
+	}
+
+	/**
+	 * Reads the journals to their end, and then returns `Mirror.listOutdatedPaths`. It holds where no writer is announced.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async listOutdatedPaths(): Promise<readonly BytePath[] | undefined> {
+		const {mirror, readJournals} = this.#options;
+		const {scanStamp, syncEpoch} = await this.readBasis();
+		if (syncEpoch === 0) return undefined;
+		await readJournals();
+		mirror.setBasis(scanStamp, syncEpoch);
+		return mirror.listOutdatedPaths();
 	}
 
 	/** See `Announcer.isAnnounced`. */

@@ -155,8 +155,9 @@ export class MirrorProof {
 		directory: WritersDirectory,
 		read: Pick<AnnouncementListing, 'state' | 'syncEpoch' | 'listedMs'>,
 	): Promise<AnnouncementListing> {
-		const {isOwn} = this.#options;
+		const {isOwn, table} = this.#options;
 		const names = await directory.list(read.state);
+		table.barriers.recordListing(read.state.version, read.listedMs, names);
 		const [own, foreign] = [names.filter(isOwn), names.filter(name => !isOwn(name))];
 		const layout = computeLayout(await directory.readMoveStamp(), read.state.scanStamp);
 		const version = computeTreeVersion(read.state, read.syncEpoch);

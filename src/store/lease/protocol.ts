@@ -11,6 +11,8 @@ import {STATX} from '../../system/posix/statx.ts';
 export const METADATA_DIRECTORY = '.hekafs';
 /** The directory in METADATA_DIRECTORY whose attributes a reader checks. */
 export const WRITERS_NAME = 'writers';
+/** Its subdirectory with the announcements. Version 0.3.0 takes it for an announcement, and so gets no lease. */
+export const SCOPES_NAME = 'scopes';
 
 /**
  * How long a lease lasts, from the start of the check that granted it. A writer waits this long after announcing
@@ -22,6 +24,9 @@ export const LEASE_MS = 30;
  * on the servers a file that was opened from the mirror.
  */
 export const LEASE_MARGIN_MS = 10;
+
+/** How long a node relies on a check that has found no barrier. A transaction waits this long after adding its own. */
+export const BARRIER_CHECK_MS = 250;
 
 /** How long a writer relies on an announcement, from the start of its creation or of its last renewal. */
 export const ANNOUNCEMENT_VALID_MS = 10_000;
@@ -68,24 +73,33 @@ export interface Announcement {
 	readonly node: string;
 	/** The cluster time of the creation. */
 	readonly createdMs: number;
-	/** The byte of the lock file that the writer's process locks. */
+	/** The byte of the lock file that the writer's process locks. For a barrier, the ID of its transaction. */
 	readonly lockByte: number;
 	readonly scope: Scope;
 	/** The layout in which the writer has determined that its files belong to the scope; see `computeLayout`. */
 	readonly layout: number;
+	/** Marks a barrier, and states for how many seconds requests wait at it. */
+	readonly barrierSeconds?: number;
 }
 
 /** Names a new announcement. A name is never used twice, so a heal cannot find two different files under it. */
-export const formatAnnouncement = ({node, createdMs, lockByte, scope, layout}: Announcement): string =>
-	`${node}-${Math.floor(createdMs)}-${randomBytes(6).toString('hex')}.${lockByte}.${scope}.${layout}`;
+export const formatAnnouncement = ({
+	node,
+	createdMs,
+	lockByte,
+	scope,
+	layout,
+	barrierSeconds,
+}: Announcement): string =>
+	`${node}-${Math.floor(createdMs)}-${randomBytes(6).toString('hex')}.${lockByte}.${scope}.${layout}${barrierSeconds === undefined ? '' : `.barrier-${barrierSeconds}`}`;
 
 /**
  * Parses a name from `WritersDirectory.list`. Version 0.3.0 announces the whole tree, and locks all bytes.
  * @returns undefined for a foreign name.
  */
 export const parseAnnouncement = (name: string): Announcement | undefined => {
-	const [, node, time, lockByte = 0, scope = WHOLE_TREE, layout = 0] =
-		/([^/]+)-(\d+)-[0-9a-f]{12}(?:\.(\d+)\.(\d+)\.(\d+))?$/.exec(name) ?? [];
+	const [, node, time, lockByte = 0, scope = WHOLE_TREE, layout = 0, barrier] =
+		/([^/]+)-(\d+)-[0-9a-f]{12}(?:\.(\d+)\.(\d+)\.(\d+))?(?:\.barrier-(\d+))?$/.exec(name) ?? [];
 	if (node === undefined) return undefined;
 	return {
 		node,
@@ -93,8 +107,12 @@ export const parseAnnouncement = (name: string): Announcement | undefined => {
 		lockByte: Number(lockByte),
 		scope: Number(scope),
 		layout: Number(layout),
+		...(barrier !== undefined && {barrierSeconds: Number(barrier)}),
 	};
 };
+
+/** Whether an announcement is a transaction's barrier, which also makes the requests of all nodes wait (ADR-0096). */
+export const isBarrier = (name: string): boolean => parseAnnouncement(name)?.barrierSeconds !== undefined;
 
 /**
  * Returns the part of the tree that the writer of an announcement may change. If the layout has changed, the writer may
@@ -102,7 +120,9 @@ export const parseAnnouncement = (name: string): Announcement | undefined => {
  */
 export const getEffectiveScope = (name: string, layout: number): Scope => {
 	const announcement = parseAnnouncement(name);
-	return announcement?.layout === layout ? announcement.scope : WHOLE_TREE;
+	return announcement !== undefined && (announcement.layout === layout || isBarrier(name))
+		? announcement.scope
+		: WHOLE_TREE;
 };
 
 /** What the attributes of the writers' directory reveal. Only equality of the times matters, so clocks need not agree. */

@@ -16,6 +16,8 @@ const HOLD_MAX_MS = 5000;
 export type QuiesceRequest =
 	/** `flush`: write the journal and the history of all completed changes. `ping`: only reply. */
 	| {readonly kind: 'flush' | 'ping'}
+	/** Before a commit: withdraw all announcements. After it: read the new journal records. */
+	| {readonly kind: 'withdraw' | 'follow'}
 	/** `hold`: make changes wait until the `release` with the same ID, flush, and withdraw all announcements. */
 	| {readonly kind: 'hold' | 'release'; readonly id: string};
 
@@ -44,7 +46,7 @@ export interface QuiescerOptions {
 	readonly self: NodeUuid;
 	readonly overlay: () => HoldingOverlay | undefined;
 	readonly leases: () => Pick<Leases, 'listAnnounced' | 'withdraw'> | undefined;
-	readonly journal: Pick<Journal, 'flush' | 'figures' | 'readToEnd'>;
+	readonly journal: Pick<Journal, 'flush' | 'figures' | 'readToEnd' | 'pollFast'>;
 	readonly history: Pick<History, 'flushForQuery' | 'startedMs'>;
 	/** Lists the other nodes that may be up. */
 	readonly listPeers: () => readonly NodeUuid[];
@@ -78,6 +80,8 @@ export class Quiescer {
 		const {self, journal, history} = this.#options;
 		let isDone = true;
 		if (request.kind === 'flush') [isDone] = await Promise.all([history.flushForQuery(), journal.flush()]);
+		else if (request.kind === 'withdraw') await this.#options.leases()?.withdraw();
+		else if (request.kind === 'follow') await journal.pollFast();
 		else if (request.kind === 'hold') {
 			this.#hold ??= {
 				ids: new Set(),

@@ -1,6 +1,6 @@
 /** Removes the announcements of writers that have died or lost their connection, which would prevent leases. */
 import {type AnnouncedPeriod} from '../history/history.ts';
-import {ANNOUNCEMENT_STALE_MS, ANNOUNCEMENT_VALID_MS, parseAnnouncement} from './protocol.ts';
+import {ANNOUNCEMENT_STALE_MS, ANNOUNCEMENT_VALID_MS, parseAnnouncement, isBarrier} from './protocol.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
 /**
@@ -61,10 +61,13 @@ export class StaleAnnouncements {
 	): Promise<readonly string[]> {
 		const startMs = this.#now();
 		this.#observed = new Map(
-			names.map(name => [
-				name,
-				this.#observed.get(name) ?? {renewal: undefined, sinceMs: startMs, readMs: startMs},
-			]),
+			// Only the recovery of its transaction may remove a barrier.
+			names
+				.filter(name => !isBarrier(name))
+				.map(name => [
+					name,
+					this.#observed.get(name) ?? {renewal: undefined, sinceMs: startMs, readMs: startMs},
+				]),
 		);
 		const expired: string[] = [];
 		for (const [name, seen] of this.#observed) {

@@ -1,6 +1,7 @@
 /** This node's lease and what it covers, in memory that all threads share. Times are from `monotonicMs`. */
 import {SharedLock} from '../../system/util/shared-lock.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {BarrierTable, BARRIER_TABLE_SLOTS} from './barrier-table.ts';
 import {LEASE_MARGIN_MS, LEASE_MS, WHOLE_TREE, type Scope, overlapsScope} from './protocol.ts';
 
 /** How a read was served: from the mirror under a lease, from the servers under a lease, or without a lease. */
@@ -61,10 +62,11 @@ export const NO_LEASE: Lease = {source: 'uncached', endMs: 0, period: 0};
 
 /** Allocates the shared memory for `LeaseTable`. */
 export const createLeaseBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(SLOTS * Float64Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer((SLOTS + BARRIER_TABLE_SLOTS) * Float64Array.BYTES_PER_ELEMENT);
 
 /** One thread's view of the table. A scope is always given with the layout in which it was determined. */
 export class LeaseTable {
+	readonly barriers: BarrierTable;
 	readonly #numbers: Float64Array;
 	readonly #versions: BigInt64Array;
 	readonly #words: Int32Array;
@@ -77,6 +79,7 @@ export class LeaseTable {
 		this.#words = new Int32Array(buffer);
 		this.#lock = new SharedLock(this.#words, 0);
 		this.#now = now;
+		this.barriers = new BarrierTable(buffer, SLOTS * Float64Array.BYTES_PER_ELEMENT);
 	}
 
 	/** The latest layout that this node knows; 0 if there is none. */

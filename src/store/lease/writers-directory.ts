@@ -17,12 +17,12 @@ import {
 	type WritersState,
 	readTimesNs,
 	STAMP_LOOKUPS,
+	SCOPES_NAME,
 } from './protocol.ts';
 
 const WRITERS = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
 const LOCK_FILE = `${WRITERS}.lock`;
-/** Version 0.3.0 takes this directory for an announcement, and so gets no lease. It cannot remove it, because of MOVES. */
-const SCOPES_NAME = 'scopes';
+/** Version 0.3.0 cannot remove this directory, because of MOVES. */
 const SCOPES = `${WRITERS}/${SCOPES_NAME}`;
 const MOVES_NAME = 'moves';
 const MOVES = `${SCOPES}/${MOVES_NAME}`;
@@ -76,7 +76,10 @@ export interface WritersDirectory {
  * Binds the operations to a private mount.
  * @param track As `LeaseTable.trackStampRequest`.
  */
-export const bindWritersDirectory = (backing: Backing, track?: () => Disposable): WritersDirectory => {
+export const bindWritersDirectory = (
+	backing: Backing,
+	track?: () => Disposable | undefined,
+): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
 	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> => {
 		const tracked = async (run: () => Promise<T>): Promise<T> => {

@@ -64,6 +64,7 @@ export interface MirrorFollowerOptions {
 	/** Default: full scans read the mount. */
 	readonly listings?: TreeListings;
 	readonly onDifference?: ScanOptions['onDifference'];
+	readonly beforeReplacing?: ScanOptions['beforeReplacing'];
 }
 
 /** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
@@ -342,6 +343,11 @@ export class MirrorFollower {
 		this.#mount?.ended.abort();
 		this.#mount = undefined;
 		this.#wake();
+		await this.flush();
+	}
+
+	/** Syncs the changes so far to disk. Never rejects. */
+	async flush(): Promise<void> {
 		if (this.#syncTimer !== undefined) await this.#sync();
 	}
 
@@ -466,13 +472,14 @@ export class MirrorFollower {
 		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
-		const {limitBytes, isHealed, onDifference} = this.#options;
+		const {limitBytes, isHealed, onDifference, beforeReplacing} = this.#options;
 		const scan = new Scan({
 			root,
 			store: this.#store,
 			limitBytes,
 			isHealed,
 			onDifference,
+			beforeReplacing,
 			known: this.#index,
 			suspects: this.#suspects,
 			onCompare: path => {

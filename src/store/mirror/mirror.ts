@@ -1,4 +1,5 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
+import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {escapePath} from '../journal/log.ts';
 import {type NodeState} from '../../membership/node-state.ts';
@@ -7,7 +8,9 @@ import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {pathToBytes, type BytePath} from '../../system/util/byte-path.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
+import {PendingCommits} from './pending-commits.ts';
 import {type MirrorMetadata} from './record.ts';
+import {ScanAbortedError} from './scan.ts';
 
 /** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
@@ -58,6 +61,8 @@ export type MirrorOptions = Pick<
 		readonly syncEpoch: number;
 		readonly isIdle: boolean;
 	}>;
+	/** As `BarrierWatcher.wait`. */
+	readonly awaitBarrier?: (path: BytePath) => Promise<void>;
 	/** Queues the journals' new records, or rejects. Relies on their timestamps unless `isExact`. */
 	readonly readJournals: (isExact: boolean) => Promise<void>;
 };
@@ -84,6 +89,7 @@ const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonl
 /** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
 export class Mirror {
 	readonly #follower: MirrorFollower;
+	readonly #commits: PendingCommits;
 	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
@@ -99,7 +105,18 @@ export class Mirror {
 	timesServed = 0;
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
-		this.#follower = new MirrorFollower({...options, scanEveryMs: SCAN_EVERY_MS, ring: overlay.changed});
+		this.#follower = new MirrorFollower({
+			...options,
+			scanEveryMs: SCAN_EVERY_MS,
+			ring: overlay.changed,
+			beforeReplacing: async path => {
+				await options.awaitBarrier?.(path).catch((error: unknown) => {
+					throw new ScanAbortedError('lost', describeError(error));
+				});
+				await this.#commits.save();
+			},
+		});
+		this.#commits = new PendingCommits(options.directory, this.#follower);
 		this.#overlay = overlay;
 		this.#node = node;
 		this.#options = options;
@@ -133,12 +150,16 @@ export class Mirror {
 	}
 
 	/**
-	 * Queues the changes from another node's journal.
+	 * Queues the changes that have not passed this node's overlay: those of other nodes, and of transactions.
 	 * @param areNew False for records replayed at startup. The first scan covers all but the most recent of those.
 	 */
 	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
 		this.#follower.queueRemoteChanges(records.filter(({timeMs}) => timeMs > sinceMs).flatMap(toChanges));
+		const mirroredMs = areNew ? 0 : (this.#getMetadata()?.checkedMs ?? Date.now()) - RECENT_MS;
+		this.#commits.add(
+			records.filter(({transaction, timeMs}) => transaction !== undefined && timeMs > mirroredMs),
+		);
 	}
 
 	/**

@@ -1,5 +1,6 @@
 /** Reads and verifies the mirror on disk (src/store/mirror/store.ts). Errors are negative errnos; -EIO means corruption. */
 import {crc32} from 'node:zlib';
+import {describeEntryState, readPendingCommits} from './pending-commits.ts';
 import {
 	type MirrorMetadata,
 	decodeFileRecord,
@@ -14,7 +15,7 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring, type CString} from '../../system/posix/libc.ts';
 import {DIRENT64, getdents64, parseDirents} from '../../system/posix/names.ts';
-import {STATX_SIZE} from '../../system/posix/statx.ts';
+import {STATX_SIZE, decodeStatx} from '../../system/posix/statx.ts';
 import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../../system/posix/xattr.ts';
 import {descend, procFdPath} from '../../system/posix/blocking.ts';
 import {
@@ -65,6 +66,16 @@ export class MirrorReader {
 	/** Reads the mirror's metadata; undefined if there is no mirror or it is corrupt. */
 	readMetadata(): MirrorMetadata | undefined {
 		return this.#directory === undefined ? undefined : readMirrorMetadata(this.#directory);
+	}
+
+	/** Lists the paths that a transaction has changed, and that the mirror does not have in their new state. */
+	listUncommitted(): readonly BytePath[] {
+		return [...(this.#directory === undefined ? [] : readPendingCommits(this.#directory))].flatMap(
+			([path, state]) => {
+				const record = this.lookUp(path);
+				return describeEntryState(isErrno(record) ? null : decodeStatx(record.statx)) === state ? [] : [path];
+			},
+		);
 	}
 
 	/** Returns the root's `struct statx`, or undefined if there is no mirror. */

@@ -16,8 +16,9 @@ import {
 	joinPath,
 	splitNames,
 } from '../../system/util/byte-path.ts';
-import {S_IFDIR, getFileType} from '../../system/posix/statx.ts';
+import {S_IFDIR, getFileType, decodeStatx} from '../../system/posix/statx.ts';
 import {type PathIndex} from './path-index.ts';
+import {describeEntryState} from './pending-commits.ts';
 import {
 	type MirrorMetadata,
 	type FileRecord,
@@ -87,6 +88,8 @@ export interface ScanOptions {
 	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
 	/** Called for each difference. `isSubtree` is set if a directory has appeared, moved or vanished. */
 	readonly onDifference?: ((path: BytePath, isSubtree: boolean) => void) | undefined;
+	/** Called between reading and mirroring a difference that a transaction may have caused. May throw. */
+	readonly beforeReplacing?: ((path: BytePath) => Promise<void>) | undefined;
 	/** Called with the root directory's attributes whenever the scan writes them to the mirror. */
 	readonly onRootMirrored?: (statx: Buffer) => void;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
@@ -254,6 +257,11 @@ export class Scan {
 		this.#options.onDifference?.(path, isSubtree);
 	}
 
+	async #prepareChange(path: BytePath, record: FileRecord | undefined, statx: Buffer): Promise<void> {
+		if (describeEntryState(record && decodeStatx(record.statx)) !== describeEntryState(decodeStatx(statx)))
+			await this.#options.beforeReplacing?.(path);
+	}
+
 	#checkCanContinue(): void {
 		if (!this.#options.canContinue())
 			throw new ScanAbortedError('stopped', 'the mirror is being served or follows another mount');
@@ -347,6 +355,7 @@ export class Scan {
 		if (this.#isCurrent(record, statx)) return statx;
 		const xattrs = await readXattrsAt(source, '');
 		if (isErrno(xattrs)) return xattrs;
+		await this.#prepareChange(path, record, statx);
 		this.#checkCanContinue();
 		await this.#options.store.updateRecord(mirror, path, {statx, crc: 0, xattrs});
 		if (path === '') this.#options.onRootMirrored?.(statx);
@@ -435,6 +444,7 @@ export class Scan {
 			this.#pendingRemovals.push(joinPath(path, name));
 			return;
 		}
+		await this.#options.beforeReplacing?.(joinPath(path, name));
 		this.#checkCanContinue();
 		await this.#options.store.remove(mirror, path, name);
 	}
@@ -588,6 +598,7 @@ export class Scan {
 			if (isErrno(read)) return read;
 			await setRecord(staged.fd, read);
 			await this.#sync(staged);
+			await this.#prepareChange(joinPath(directory.path, name), record, read.statx);
 			await this.#put(staged, directory, name);
 			this.files++;
 			this.bytes += staged.length;

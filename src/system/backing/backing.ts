@@ -27,7 +27,7 @@ export interface Backing extends AsyncDisposable {
 	readonly unresponsive: boolean;
 	/**
 	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a `Backing` occupies at most one thread of
-	 * libuv's pool, except during `createFiles`, `listEach` and `readTails`.
+	 * libuv's pool, except during `listEach` and `readTails`.
 	 * A call that times out in the queue never runs; one that has started may still take effect later. Locks are the
 	 * exception, since an untracked lock would never be released: an `unlock` that times out still runs, and a lock
 	 * granted after its deadline is released again.
@@ -180,7 +180,6 @@ export const getCauseErrno = (error: unknown): string | undefined =>
 /** The verb that describes a call in error messages; "access" for calls not listed. */
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	append: 'append to',
-	createFiles: 'create files',
 	entriesFrom: 'list a directory',
 	readFilesCached: 'read',
 	list: 'list',
@@ -194,7 +193,6 @@ const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	readAt: 'read',
 	readTails: 'read',
 	remove: 'remove',
-	symlink: 'create a symbolic link to',
 	tryLock: 'lock',
 	unlock: 'unlock',
 	writeAtomic: 'write',

@@ -27,9 +27,7 @@ import {
 	AppendFileCache,
 	isMissing,
 	lstatOrNull,
-	createGuarded,
 	createIfAbsent,
-	moveDirectory,
 	moveLink,
 	open,
 	openExistingOrNew,
@@ -66,13 +64,6 @@ interface Space {
 	readonly availableBytes: number;
 	readonly files: number;
 	readonly freeFiles: number;
-}
-
-/** A file for `createFiles`. */
-interface NewFile {
-	readonly path: string;
-	readonly content: string | Uint8Array;
-	readonly mode: number;
 }
 
 /** A directory entry. */
@@ -534,22 +525,6 @@ export class BackingDirectory {
 		return true;
 	}
 
-	/**
-	 * Creates files durably and concurrently, each in one thread of libuv's pool. Unlike `writeAtomic`, a reader or a
-	 * crash can find a file incomplete.
-	 * @throws EEXIST if a name exists; the first other error. The other files may have been created.
-	 */
-	async createFiles(files: readonly NewFile[]): Promise<void> {
-		// Opened before the concurrent calls, which would each open it.
-		await this.#openRoot();
-		const results = await Promise.allSettled(
-			files.map(async ({path, content, mode}) => writeNew(await this.#resolve(path), content, mode)),
-		);
-		for (const result of results) if (result.status === 'rejected') throw result.reason;
-		for (const path of new Map(files.map(({path}) => [paths.dirname(path), path])).values())
-			await this.#syncParent(path);
-	}
-
 	/** Appends to a file and returns its new size; see `AppendFileCache.append`. */
 	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
 		return this.#appendFiles.append(await this.#resolve(path), data, mode);
@@ -583,21 +558,6 @@ export class BackingDirectory {
 		await fs.chmod(full, mode);
 		await this.#syncParent(path);
 		return true;
-	}
-
-	/**
-	 * Creates a symbolic link durably.
-	 * @throws EEXIST if the name already exists.
-	 */
-	async symlink(target: string, path: string): Promise<void> {
-		const full = await this.#resolve(path);
-		await createGuarded(full, async () => fs.symlink(target, full));
-		await this.#syncParent(path);
-	}
-
-	/** Changes the owner with lchown(2). */
-	async chown(path: string, uid: number, gid: number): Promise<void> {
-		await fs.lchown(await this.#resolve(path), uid, gid);
 	}
 
 	/**
@@ -640,14 +600,13 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Renames durably without replacing the target. Can be retried after an interruption.
-	 * GlusterFS has no RENAME_NOREPLACE, so the target is reserved with link(2), or with mkdir(2) for a directory.
+	 * Renames a file durably without replacing the target. Can be retried after an interruption.
+	 * GlusterFS has no RENAME_NOREPLACE, so the target is reserved with link(2).
 	 * @returns false if the target exists; nothing is changed in that case.
 	 */
 	async renameNoReplace(from: string, to: string): Promise<boolean> {
 		const [source, target] = [await this.#resolve(from), await this.#resolve(to)];
-		const move = (await fs.lstat(source)).isDirectory() ? moveDirectory : moveLink;
-		if (!(await move(source, target))) return false;
+		if (!(await moveLink(source, target))) return false;
 		await this.#syncParent(to);
 		if (paths.dirname(from) !== paths.dirname(to)) await this.#syncParent(from);
 		return true;

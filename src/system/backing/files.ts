@@ -1,6 +1,6 @@
 /** File helpers for the calls of a `Backing`. Expected errors are returned as values. */
 import * as fs from 'node:fs';
-import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promises';
+import {link, lstat, readdir, rmdir, unlink} from 'node:fs/promises';
 import {basename, dirname} from 'node:path';
 import {promisify} from 'node:util';
 import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
@@ -220,22 +220,6 @@ export const moveLink = async (source: string, target: string): Promise<boolean>
 	}
 	await unlink(source);
 	return true;
-};
-
-/** The mode of a directory that only reserves a name. */
-const RESERVATION_MODE = 0o000;
-
-/**
- * Renames a directory without replacing the target: an empty directory reserves the name, and rename(2) replaces it.
- * @returns false if the target exists.
- */
-export const moveDirectory = async (source: string, target: string): Promise<boolean> => {
-	if (!(await createIfAbsent(target, async () => mkdir(target, {mode: RESERVATION_MODE})))) {
-		const found = await lstat(target);
-		// An interrupted attempt may have reserved the name. rename(2) verifies that the directory is empty.
-		if (!found.isDirectory() || (found.mode & 0o7777) !== RESERVATION_MODE) return false;
-	}
-	return succeedsUnless(['ENOTEMPTY', 'EEXIST'], rename(source, target));
 };
 
 /** Removes a tree, one name at a time: `rm` from node:fs would fill libuv's pool with calls that may hang. */

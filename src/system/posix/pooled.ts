@@ -97,7 +97,8 @@ export const utimensat = async (
 	path: CString,
 	atime: TimeChange,
 	mtime: TimeChange,
-): Promise<0 | Errno> => sysUtimensat(dirfd, path, encodeTimes(atime, mtime), 0);
+	flags = 0,
+): Promise<0 | Errno> => sysUtimensat(dirfd, path, encodeTimes(atime, mtime), flags);
 
 /**
  * Takes an OFD lock without waiting. Resolves with 0, -EAGAIN on a conflict, or another negative errno.

@@ -20,10 +20,17 @@ export const RECOVERY_STEPS = {
 } as const;
 export type RecoveryStep = (typeof RECOVERY_STEPS)[keyof typeof RECOVERY_STEPS][number];
 
+/** The steps of a transaction, before and after its decision. */
+export const COMMIT_STEPS = {
+	undecided: ['staged', 'compared'],
+	decided: ['decided', 'removed', 'placed-one', 'placed', 'rolled-forward', 'recorded', 'visible'],
+} as const;
+
 /** The crash tests enumerate the lists above and the steps of each plan. */
 export type PausePoint =
 	| `${'before' | 'after'}:${string}`
 	| (typeof KEYRING_POINTS)[keyof typeof KEYRING_POINTS][number]
+	| `commit:${(typeof COMMIT_STEPS)[keyof typeof COMMIT_STEPS][number]}`
 	| `recover:${RecoveryStep}`;
 
 /** How often a paused change checks whether it may continue. */

@@ -1,7 +1,7 @@
 /** Runs hfs_config as a child process against a stub daemon, and checks output, errors and exit codes. */
 import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
-import {mkdir, mkdtemp, realpath, rm, writeFile} from 'node:fs/promises';
+import {mkdir, mkdtemp, realpath, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {dirname, join} from 'node:path';
 import {createInterface} from 'node:readline';
@@ -96,7 +96,6 @@ test('operations send their options and print the result', async t => {
 	await run(...runFlag(node), 'retire', 'beta');
 	await run('remount', ...runFlag(node));
 	t.is((await run('reload', ...runFlag(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
-	await run(...runFlag(node), 'init');
 	t.is((await run(...runFlag(node), 'heal')).code, EXIT.degraded);
 	await run(...runFlag(node), 'heal', '--keep', 'beta');
 	t.is((await run(...runFlag(node), 'verify')).code, EXIT.refusing);
@@ -107,7 +106,6 @@ test('operations send their options and print the result', async t => {
 		{name: 'retire', request: {node: NODE_B}},
 		{name: 'remount', request: undefined},
 		{name: 'reload', request: undefined},
-		{name: 'init', request: {}},
 		{name: 'heal', request: {}},
 		{name: 'heal', request: {keep: NODE_B}},
 		{name: 'verify', request: undefined},
@@ -148,18 +146,6 @@ test('prints the message and remedy of a daemon error and exits with its code', 
 		code: EXIT.refused,
 		out: '',
 		err: 'hfs_config: the filesystem is populated\n  Use cp.\n',
-	});
-});
-
-test('init --from sends a tree', async t => {
-	await using node = await startNode();
-	const directory = await mkdtemp(join(tmpdir(), 'hekafs-from-'));
-	t.teardown(async () => rm(directory, {recursive: true}));
-	await writeFile(join(directory, 'format'), '1\n', {mode: 0o640});
-	t.is((await run(...runFlag(node), 'init', '--from', directory)).code, 0);
-	t.like(node.calls[0], {
-		name: 'init',
-		request: {tree: [{kind: 'file', path: 'format', mode: 0o640, content: Buffer.from('1\n')}]},
 	});
 });
 

@@ -34,6 +34,7 @@ const loadPlugins = async (t: ExecutionContext) => {
 		mountpoint: '/etc/hekafs',
 		// The cast is safe: only `start` and running hooks use the node.
 		node: undefined as never,
+		barriers: {isBarred: async () => Promise.resolve(false)},
 		changed: () => undefined,
 		log: text => logged.push(text),
 		validatorTimeoutMs: 60_000,

@@ -4,6 +4,8 @@ import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
+import {type JournalRecord} from '../../../src/store/journal/format.ts';
+import {PendingCommits, readPendingCommits} from '../../../src/store/mirror/pending-commits.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
@@ -16,8 +18,9 @@ import {Errno, errnoName, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
-import {ScratchMirror} from '../../support/scratch-mirror.ts';
+import {ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
 // Cast: the test has only one mount.
@@ -223,4 +226,46 @@ test('without quorum, serves no earlier content under new permissions, or after 
 	t.deepEqual(readAll(ops, ['opened', 'purged']), ['EROFS', 'secret']);
 	recent.clear();
 	t.is(open(ops, 'purged')(), 'EROFS');
+});
+
+test('without quorum, refuses the paths of a transaction until the mirror has their new state', async t => {
+	const {mirror, ops, loseQuorum} = await setUp(t, {
+		copied: 'new',
+		replaced: 'old',
+		removed: 'old',
+		same: 'old',
+	});
+	for (const name of ['created', 'temporary']) mirror.write(name, 'new');
+	fs.renameSync(mirror.at('temporary'), mirror.at('replaced'));
+	const names = ['copied', 'created', 'replaced', 'removed'].map(assumeBytePath);
+	let [isCaughtUp, outdated] = [false, names.slice(1)];
+	const pending = new PendingCommits(mirror.directory, {
+		catchUp: () => () => isCaughtUp,
+		listOutdatedPaths: () => outdated,
+		flush: async () => Promise.resolve(),
+	});
+	pending.add(
+		names.map(name => {
+			const {mode, uid, gid} = fs.statSync(mirror.at(name));
+			const after = {ino: mirror.inoAt(name).toString(16).padStart(16, '0'), mode, uid, gid};
+			// Cast: the list uses only these fields.
+			return {
+				operation: name === 'removed' ? 'unlink' : 'create',
+				path: Buffer.from(name),
+				after,
+			} as unknown as JournalRecord;
+		}),
+	);
+	await pending.save();
+	loseQuorum();
+	t.deepEqual(readAll(ops, [...names, 'same']), ['new', 'EROFS', 'EROFS', 'EROFS', 'old']);
+	const {fh} = ops.opendir(CALLER, ROOT_NODEID, O.RDONLY) as OpenReply;
+	t.is(ops.readdir(CALLER, ROOT_NODEID, fh, 0n, {add: () => true, addRecord: () => true}), Errno.EROFS);
+
+	const listPending = (): string[] => [...readPendingCommits(mirror.directory).keys()];
+	isCaughtUp = true;
+	await until('the copied path leaves the list', () => !listPending().includes('copied'));
+	t.deepEqual(listPending(), outdated);
+	outdated = [];
+	await until('the list is empty', () => listPending().length === 0);
 });

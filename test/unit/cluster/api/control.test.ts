@@ -6,7 +6,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {HekafsError} from '../../../../src/system/errors.ts';
-import {encodeInitEntry, type InitEntry, handoverPath} from '../../../../src/cluster/api/control.ts';
+import {handoverPath} from '../../../../src/cluster/api/control.ts';
 import {queryControl, runControl} from '../../../../src/cluster/api/control-client.ts';
 import {CONTROL_ENDPOINTS, type OperationPath} from '../../../../src/cluster/api/control-endpoints.ts';
 import {NODE_B, recordingControl, startNode, type Call} from '../../../support/http-node.ts';
@@ -21,7 +21,7 @@ test('each operation reaches its handler with its arguments', async t => {
 	});
 	await runControl('/v1/retire', {node: NODE_B}, ignoreProgress, options);
 	await runControl('/v1/retire', {}, ignoreProgress, options);
-	await runControl('/v1/init', {}, ignoreProgress, options);
+	await runControl('/v1/initial-tree', {}, ignoreProgress, options);
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, options)).health, 'degraded');
 	await runControl('/v1/heal', {keep: NODE_B}, ignoreProgress, options);
 	for (const body of [{action: 'list'}, {action: 'read', id: 'x'}, {action: 'purge', ids: ['x']}] as const)
@@ -32,7 +32,7 @@ test('each operation reaches its handler with its arguments', async t => {
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
 		{name: 'retire', request: {node: NODE_B}},
 		{name: 'retire', request: {}},
-		{name: 'init', request: {}},
+		{name: 'initial-tree', request: undefined},
 		{name: 'heal', request: {}},
 		{name: 'heal', request: {keep: NODE_B}},
 		...[{action: 'list'}, {action: 'read', id: 'x'}, {action: 'purge', ids: ['x']}].map(request => ({
@@ -44,17 +44,6 @@ test('each operation reaches its handler with its arguments', async t => {
 	]);
 	t.regex(await queryControl('/v1/plan', options), /"summary": "One server is not mounted\."/);
 	t.is(await queryControl('/v1/volfile', options), 'volume afr\nend-volume\n');
-});
-
-test('transfers the tree for init byte for byte', async t => {
-	await using node = await startNode();
-	const tree: InitEntry[] = [
-		{kind: 'dir', path: 'a', mode: 0o750, uid: 1, gid: 2},
-		{kind: 'file', path: 'a/\nodd', mode: 0o600, uid: 0, gid: 0, content: Buffer.from([0, 255, 10, 13])},
-		{kind: 'symlink', path: 'b', uid: 0, gid: 0, target: '../a'},
-	];
-	await runControl('/v1/init', {tree: tree.map(encodeInitEntry)}, ignoreProgress, node);
-	t.deepEqual(node.calls, [{name: 'init', request: {tree}}]);
 });
 
 test('streams progress in order and strips control characters', async t => {
@@ -95,7 +84,7 @@ test("a handler's error arrives with code, message, cause and remedy", async t =
 			),
 		),
 	});
-	const error = await t.throwsAsync(runControl('/v1/init', {}, ignoreProgress, node), {
+	const error = await t.throwsAsync(runControl('/v1/initial-tree', {}, ignoreProgress, node), {
 		instanceOf: HekafsError,
 		code: 'HEKAFS_POPULATED',
 	});
@@ -134,11 +123,6 @@ test('reports an unfinished operation if hekafsd exits midway', async t => {
 		code: 'HEKAFS_NOT_RUNNING',
 		message: /before the operation finished/,
 	});
-	// Only another init resumes an interrupted init.
-	const init = await t.throwsAsync(runControl('/v1/init', {}, ignoreProgress, {socketPath}), {
-		instanceOf: HekafsError,
-	});
-	t.regex(String(init.remedy), /repeat the same `hfs_config init`/);
 });
 
 test('distinguishes a missing or invalid socket from an unresponsive daemon', async t => {
@@ -222,29 +206,21 @@ test('names the invalid field of a request', async t => {
 	t.deepEqual(node.calls, []);
 });
 
-const dir = {kind: 'dir', path: 'd', mode: 0o755, uid: 0, gid: 0};
-const file = {kind: 'file', path: 'f', mode: 0o644, uid: 0, gid: 0, content: ''};
-const invalidTrees: Record<string, unknown[]> = {
-	'a parent reference': [{...file, path: '../f'}],
-	'an absolute path': [{...file, path: '/f'}],
-	'an empty name': [{...file, path: 'a//f'}],
-	"HekaFS' own directory": [{...dir, path: '.hekafs'}],
-	"GlusterFS' virtual directory": [{...dir, path: '.meta'}],
-	'a name with NUL': [{...file, path: 'a\0b'}],
-	'a name of 256 bytes': [{...file, path: 'x'.repeat(256)}],
-	'a file before its directory': [{...file, path: 'd/f'}, dir],
-	'a file below a symlink': [
-		{kind: 'symlink', path: 'l', uid: 0, gid: 0, target: '/etc'},
-		{...file, path: 'l/passwd'},
-	],
-	'a duplicate path': [dir, dir],
-	'a device': [{...file, kind: 'device'}],
-	'file type bits in the mode': [{...file, mode: 0o100644}],
-	'no owner': [{...file, uid: undefined}],
-	'a negative owner': [{...file, gid: -1}],
-	'an empty target': [{kind: 'symlink', path: 'l', uid: 0, gid: 0, target: ''}],
-};
-for (const [what, tree] of Object.entries(invalidTrees))
-	test(`init refuses a tree with ${what}`, t => {
-		t.false(CONTROL_ENDPOINTS['/v1/init'].request.safeParse({tree}).success);
-	});
+test('a commit accepts no path outside the tree or in the internal metadata', t => {
+	const {changes} = CONTROL_ENDPOINTS['/v1/commit'].request.shape;
+	const paths = [
+		'../f',
+		'a/../../f',
+		'/f',
+		'./.hekafs',
+		'.hekafs',
+		'.hekafs/set',
+		'a\0b',
+		'a/.hekafs',
+		'..a',
+	];
+	t.deepEqual(
+		paths.filter(path => changes.safeParse([{what: 'write', path}]).success),
+		['a/.hekafs', '..a'],
+	);
+});

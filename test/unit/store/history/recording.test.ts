@@ -25,7 +25,12 @@ import {prune} from '../../../../src/store/history/retention.ts';
 import {HISTORY_MIN_FREE_BYTES, readFreeBytes} from '../../../../src/store/history/space.ts';
 import {loadHistory} from '../../../../src/store/history/store.ts';
 import {resolveWallTime, findHorizon, wasSteppedWithin} from '../../../../src/store/history/wall-time.ts';
-import {HistoryWriter} from '../../../../src/store/history/writer.ts';
+import {
+	BATCH_BYTES,
+	HistoryWriter,
+	type HistoryWriterOptions,
+	measureChange,
+} from '../../../../src/store/history/writer.ts';
 import {createGateBuffer, Gate} from '../../../../src/membership/gate.ts';
 import {type Generation} from '../../../../src/membership/ids.ts';
 import {STATX} from '../../../../src/system/posix/statx.ts';
@@ -108,7 +113,11 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	};
 };
 
-const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): HistoryWriter =>
+const createWriter = (
+	{files}: ReturnType<typeof createVolume>,
+	node: string,
+	options: Partial<HistoryWriterOptions> = {},
+): HistoryWriter =>
 	new HistoryWriter({
 		node,
 		clock: {leadMs: 0, steadySinceMs: 0},
@@ -118,7 +127,27 @@ const createWriter = ({files}: ReturnType<typeof createVolume>, node: string): H
 		getLineageId: () => undefined,
 		hasSpace: async () => Promise.resolve(true),
 		onIncomplete: () => undefined,
+		...options,
 	});
+
+test('writes the names of one request in one batch, although they exceed its size', async t => {
+	const volume = createVolume(t);
+	const pendingBefore: number[] = [];
+	const writer: HistoryWriter = createWriter(volume, A, {
+		writing: async write => {
+			pendingBefore.push(writer.pendingBytes);
+			await write(volume.files);
+		},
+	});
+	const [a, b, c] = [entry('a', null, 'F'), entry('b', null, 'F'), entry('c', null, 'F')];
+	const large = file('F', 'x'.repeat(BATCH_BYTES - 2 * measureChange(a)));
+	// The first batch has the clock period.
+	await writer.flush(true);
+	writer.add({atMs: monotonicMs(), counter: 1, changes: [large, a, b]});
+	writer.add({atMs: monotonicMs(), counter: 2, changes: [c]});
+	await writer.flush();
+	t.deepEqual(pendingBefore.slice(2), [measureChange(c)]);
+});
 
 test('measures the free space through a backing', async t => {
 	t.true((await readFreeBytes(createVolume(t).backing, 30_000)) > 0);

@@ -2,6 +2,7 @@
 import test from 'ava';
 import {EMPTY_CONTENT, type HistoryEvent} from '../../../../src/store/history/events.ts';
 import {listPathVersions} from '../../../../src/store/history/file-versions.ts';
+import {alignToRequest} from '../../../../src/store/history/past-tree.ts';
 import {buildTimelines} from '../../../../src/store/history/timelines.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {at, BEGINNING, directory, entry, file, listTree} from '../../../support/history-events.ts';
@@ -107,4 +108,15 @@ test('retains a name that is removed and created again just after a scan has fou
 		at(30, 'a', file('G', 'two'), entry('f', null, 'G')),
 	);
 	t.deepEqual(listTree(timelines, 15), ['f=one']);
+});
+
+test('a time within a transaction shows none of it, and a later time all of it', t => {
+	const events = at(20, 'a', file('G', 'two'), file('H', 'two'), entry('f', 'F', 'G'), entry('h', null, 'H'));
+	const timelines = replay(
+		CREATED,
+		[...events, ...at(30, 'b', file('G', 'three'))].map(event => ({...event, counter: 7})),
+	);
+	const listAligned = (timeMs: number): string[] => listTree(timelines, alignToRequest(timelines, timeMs));
+	for (const {timeMs} of events) t.deepEqual(listAligned(timeMs), ['f=one']);
+	t.deepEqual(listAligned(25), ['f=two', 'h=two']);
 });

@@ -177,17 +177,15 @@ test('removes and renames files, and reports attributes and free space', async t
 testWith('root')('renames only to a free name, and resumes an interrupted rename', async t => {
 	const {root, backing} = await setUp(t);
 	const at = (...names: string[]): string => join(root, ...names);
-	await mkdir(at('s', 'd'), {recursive: true});
-	await writeFile(at('s', 'd', 'in'), 'ours');
+	await mkdir(at('s'));
 	await writeFile(at('s', 'f'), 'ours');
 	await symlink('f', at('s', 'l'));
-	const names = ['d', 'f', 'l'];
+	const names = ['f', 'l'];
 	const move = async (name: string) => backing.call('renameNoReplace', [`s/${name}`, name], T);
 	const theirs: ReadonlyArray<() => Promise<unknown>> = [
 		...names.map(name => async () => writeFile(at(name), 'theirs')),
 		...names.map(name => async () => mkdir(at(name))),
 		...names.map(name => async () => symlink('nowhere', at(name))),
-		async () => mkdir(at('d', 'full'), {recursive: true}),
 	];
 	for (const make of theirs) {
 		await make();
@@ -198,28 +196,13 @@ testWith('root')('renames only to a free name, and resumes an interrupted rename
 		t.true((await readdir(at('s'))).includes(name));
 		await rm(at(name), {recursive: true});
 	}
-	// State after an interruption: the file has both names, and the directory's name is reserved.
+	// State after an interruption: the file has both names.
 	await link(at('s', 'f'), at('f'));
 	await link(at('s', 'l'), at('l'));
-	await mkdir(at('d'), {mode: 0});
-	await writeFile(at('d', 'quicker'), 'theirs');
-	t.false(await move('d'));
-	await rm(at('d', 'quicker'));
 	for (const name of names) t.true(await move(name));
-	t.deepEqual(await readdir(root), ['d', 'f', 'l', 's']);
-	t.is(await readFile(at('d', 'in'), 'utf8'), 'ours');
+	t.deepEqual(await readdir(root), ['f', 'l', 's']);
 	t.is(await readFile(at('l'), 'utf8'), 'ours');
 	t.deepEqual(await readdir(at('s')), []);
-});
-
-test('creates symbolic links and changes the owner of the link itself', async t => {
-	const {root, backing} = await setUp(t);
-	await backing.call('symlink', ['../anywhere', 'link'], T);
-	t.is(await readlink(join(root, 'link')), '../anywhere');
-	const {uid, gid} = await lstat(join(root, 'link'));
-	await backing.call('chown', ['link', uid, gid], T);
-	t.is((await lstat(join(root, 'link'))).uid, uid);
-	await t.throwsAsync(backing.call('symlink', ['x', 'link'], T));
 });
 
 test('excludes another backing from a lock until it is released', async t => {

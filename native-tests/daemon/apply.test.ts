@@ -1,0 +1,231 @@
+/** `hfs_config apply`, `edit`, `undo` and `init --from` on one daemon. */
+import {writeFileSync} from 'node:fs';
+import {join} from 'node:path';
+import {type ExecutionContext} from 'ava';
+import {LIST_TREE} from '../support/clients/tree-listing.ts';
+import {LocalDaemon} from '../support/daemon/local-daemon.ts';
+import {PluginFolder} from '../support/daemon/plugin-folder.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = ['root', 'fuse', 'attr'] as const;
+
+/**
+ * Starts a daemon. The returned `sh` checks a script's exit code and returns its output. The script runs in a directory
+ * with the mount point `mnt` and an empty `src`, and has the command `hfs`.
+ */
+const start = async (
+	t: ExecutionContext,
+	daemon: LocalDaemon,
+	flags: Readonly<Record<string, string>> = {},
+) => {
+	const running = await daemon.start({'--validator-timeout': '5', ...flags});
+	writeFileSync(join(daemon.directory, 'hfs'), `#!/bin/sh\nexec ${daemon.hfsCommand().join(' ')} "$@"`, {
+		mode: 0o755,
+	});
+	const sh = async (script: string, exitCode = 0): Promise<string> => {
+		const result = await daemon.shell(
+			`set -e; exec 2>&1; umask 022; cd ${daemon.directory}; export PATH="$PWD:$PATH" TMPDIR="$PWD"; ${script}`,
+		);
+		t.is(result.exitCode, exitCode, `${script}\n${result.stdout}${running.output()}`);
+		return result.stdout;
+	};
+	const json = async (script: string, exitCode = 0) =>
+		JSON.parse(await sh(`${script} --json 2>stderr`, exitCode)) as {id: string; digest: string};
+	await sh('mkdir src');
+	await waitFor(
+		async () =>
+			(JSON.parse((await daemon.hfs('status', '--json')).stdout) as {history: {since: unknown}}).history
+				.since !== null,
+		{what: 'the history has begun'},
+	);
+	return {sh, json};
+};
+
+nativeTest(NEEDS, 'apply changes only the files that differ, and their access only on request', async t => {
+	await using daemon = new LocalDaemon();
+	const {sh, json} = await start(t, daemon);
+	await sh(`mkdir mnt/p mnt/p/.git src/.git; touch src/.git/HEAD mnt/p/extra; echo same | tee src/same >mnt/p/same
+		echo old >mnt/p/key; chown 12:34 mnt/p/key; chmod 600 mnt/p/key; setfattr -n user.note -v kept mnt/p/key
+		echo new | tee src/key >src/tool; chown 56:78 src/key src/tool; chmod 777 src/tool`);
+	const [IDENTITY, ACCESS] = ['stat -c "%i %y %z" mnt/p/same', 'stat -c "%a %u:%g" mnt/p/key mnt/p/tool'];
+	const identity = await sh(IDENTITY);
+	t.regex(await sh('hfs apply src p', 2), /^replace p\/key \(private content\)\ncreate[^]*--yes/);
+	t.like(await json('hfs apply src p --yes'), {
+		changes: [
+			{what: 'replace', path: 'p/key'},
+			{what: 'make', path: 'p/tool'},
+		],
+		hooks: [],
+		rollback: null,
+	});
+	t.is(await sh(ACCESS), '600 12:34\n755 0:0\n');
+	t.is(await sh('cat mnt/p/key mnt/p/extra; ls -A mnt/p/.git'), 'new\n');
+	t.regex(await sh('hfs apply src p'), /^Nothing to change/);
+	await sh('hfs apply src p --yes --perms');
+	t.is(await sh(ACCESS), '644 12:34\n777 0:0\n');
+	await sh('chmod 400 src/key; hfs apply src p --yes --owner --delete');
+	t.is(await sh(ACCESS), '644 56:78\n777 56:78\n');
+	t.is(
+		await sh('LC_ALL=C ls -A mnt/p; getfattr --only-values -n user.note mnt/p/key'),
+		'.git\nkey\nsame\ntool\nkept',
+	);
+	t.is(await sh(IDENTITY), identity);
+});
+
+nativeTest(
+	NEEDS,
+	'an archive is applied as one log entry, which undo reverts unless its files have changed',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const {sh, json} = await start(t, daemon);
+		const ODD = String.raw`"$(printf 'odd\n\205\377')"`;
+		await sh(`cd src; mkdir d; echo one | tee a d/f >${ODD}; ln -s a link; cp -a . ../first
+		git init -q; git add .; git -c user.name=t -c user.email=t@example.org commit -qm first`);
+		const first = await json('git -C src archive HEAD | hfs apply - deep/p --yes');
+		await sh('diff -r --no-dereference first mnt/deep/p');
+		await sh(`cd src; rm -r d; echo two | tee a b d >${ODD}; tar -czf ../second.tgz .`);
+		const output = await sh('SUDO_USER=alice hfs apply second.tgz deep/p --yes --delete -m "second release"');
+		t.regex(output, /^-one\n\+two$/m);
+		await sh('rm -r src/.git; diff -r --no-dereference src mnt/deep/p');
+		t.regex(
+			await sh('hfs log'),
+			/^.* apply deep\/p .*\n.* alice@\S+ apply deep\/p \(5 changes, ID \w+\): second release\n$/,
+		);
+		await sh(`echo later | tee first/other >mnt/deep/p/other; hfs ${/undo \w{12}/.exec(output)![0]} --yes`);
+		await sh('diff -r --no-dereference first mnt/deep/p');
+		await sh('rm first/other mnt/deep/p/other; echo later | tee first/a >mnt/deep/p/a');
+		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a changed since/);
+		await sh('diff -r --no-dereference first mnt/deep/p');
+	},
+);
+
+nativeTest(NEEDS, 'a bad archive or a full disk changes nothing, and no symlink is followed', async t => {
+	await using daemon = new LocalDaemon();
+	t.is((await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=4g', 'none', daemon.backing])).exitCode, 0);
+	await using _disk = {
+		[Symbol.asyncDispose]: async () => void (await daemon.exec(['umount', '-l', daemon.backing])),
+	};
+	const {sh} = await start(t, daemon);
+	await sh(`mkdir outside mnt/p src/d; echo theirs >outside/f; ln -s "$PWD/outside" mnt/p/d; ln -s "$PWD/outside/f" mnt/p/f
+		echo new | tee src/f >src/d/f; head -c 3M /dev/zero >src/large; tar -C src -cf all.tar f large`);
+	await sh('mount -o remount,size=2m backing');
+	const before = await sh(LIST_TREE);
+	for (const [command, exitCode, message] of [
+		['head -c 3000 all.tar | hfs apply - p', 10, /standard input.*damaged/],
+		['tar -C src -Pc --transform s,^,../, f | hfs apply - p', 6, /outside.*\.\.\/f/],
+		['hfs apply src p/d', 6, /p\/d is not a directory/],
+		['hfs apply src p/d/below', 6, /p\/d is not a directory/],
+		['hfs apply src p', 7, /Nothing was changed\. Free some space/],
+	] as const)
+		t.regex(await sh(`${command} --yes`, exitCode), message);
+	t.is(await sh(LIST_TREE), before);
+	t.is(await sh('ls backing/.hekafs/transactions'), '');
+	await sh('mount -o remount,size=4g backing; hfs apply src p --yes; diff -r --no-dereference src mnt/p');
+	t.is(await sh('ls outside; cat outside/f'), 'f\ntheirs\n');
+});
+
+nativeTest(
+	NEEDS,
+	'only one of two inits succeeds, and apply conflicts only with changes in its path',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const {sh, json} = await start(t, daemon);
+		t.regex(await sh('hfs init --from src', 6), /is empty/);
+		await sh(
+			'mkdir -m 2751 src/p; echo one >src/p/f; chmod 660 src/p/f; ln -s f src/p/link; chown -hR 12:34 src/p',
+		);
+		const race = async (script: string, exitCode: number, other: string): Promise<string> =>
+			daemon.pauseAt(
+				'commit:staged',
+				async () => sh(script, exitCode),
+				async () => sh(other),
+			);
+		t.regex(await race('hfs init', 6, 'hfs init --from src'), /already populated/);
+		t.is(await sh(LIST_TREE), await sh(`set src; ${LIST_TREE}`));
+		const {digest} = await json('echo two >src/p/f; hfs apply src/p p --dry-run');
+		const apply = `hfs apply src/p p --yes --if-match ${digest}`;
+		t.regex(await race(apply, 6, 'mkdir mnt/p/added'), /p\/added changed since[^]*mkdir/);
+		t.regex(await sh(apply, 6), /changed since it had the digest/);
+		t.is(await sh('rmdir mnt/p/added; cat mnt/p/f'), 'one\n');
+		await race(apply, 0, 'mkdir mnt/elsewhere');
+		t.is(await sh('cat mnt/p/f'), 'two\n');
+	},
+);
+
+nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all rejections are listed', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	folder.validator(
+		'module.mjs',
+		['p/a'],
+		`const b = fs.readFileSync(file.root + '/p/b', 'utf8').trim();
+		if (b !== String(file.content).trim()) return [process.getuid(), b, ...fs.readdirSync(file.root + '/p')].join(' ');`,
+		"import * as fs from 'node:fs';",
+	);
+	folder.file(
+		'command',
+		'#!/bin/sh\n# hekafs-paths: p/b\ncd "$HEKAFS_ROOT"; echo $(id -u; cat p/a public private 2>&-); cmp -s - p/a',
+		0o755,
+	);
+	const {sh} = await start(t, daemon, folder.flags);
+	await sh(`echo public >mnt/public; echo secret >mnt/private; chmod 600 mnt/private
+		echo one | tee src/a src/b >src/removed; hfs apply src p --yes`);
+	const output = await sh(
+		'rm src/removed; echo two >src/a; echo three >src/b; hfs apply src p --yes --delete',
+		6,
+	);
+	t.regex(output, /p\/a: the validator module.*: 65529 three a b$/m);
+	t.regex(output, /p\/b: the validator command.*: 65529 two public$/m);
+	t.is(await sh('cat mnt/p/*'), 'one\n'.repeat(3));
+});
+
+nativeTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in time', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	folder.file(
+		'hooks.d/reload',
+		'#!/bin/sh\n# hekafs-paths: p/*\ncd "$HEKAFS_ROOT"; [ ! -e p ] || . p/action',
+		0o755,
+	);
+	const {sh, json} = await start(t, daemon, folder.flags);
+	const apply = (action: string): string => `echo ${action} >src/action; hfs apply src p --yes`;
+	t.regex(await sh(`${apply('true')} --wait`), /reload: ok$/m);
+	t.like(await json(`${apply('false')} --rollback-on-failure`, 1), {
+		hooks: [{result: 'failed'}],
+		rollback: {hooks: [{result: 'ok'}]},
+	});
+	t.is(await sh('cat mnt/p/action'), 'true\n');
+	t.regex(await sh(`${apply('sleep 600')} --wait --timeout 1s`, 1), /no result in time\n.*stays in place/);
+	t.is(await sh('cat mnt/p/action'), 'sleep 600\n');
+});
+
+nativeTest(NEEDS, 'edit preserves the work after a rejection and a conflict', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	folder.validator('typo.mjs', ['a'], "if (String(file.content).includes('typo')) return 'has a typo';");
+	const {sh} = await start(t, daemon, folder.flags);
+	/** Runs `edit` on a terminal, and answers one question. Each start of the editor runs the next of `sessions`. */
+	const edit = async (answer: string, exitCode: number, ...sessions: string[]): Promise<string> => {
+		writeFileSync(
+			join(daemon.directory, 'editor'),
+			sessions.map(each => `sed -i 1d editor; ${each}; exit\n`).join(''),
+		);
+		return sh(`echo ${answer} | VISUAL='sh editor' script -qec 'hfs edit a new/b' /dev/null`, exitCode);
+	};
+	await sh('seq 5 >mnt/a; chmod 640 mnt/a');
+	t.regex(
+		await edit('y', 0, 'sed -i s/1/typo/ $1; echo b >$2', 'sed -i s/typo/fixed/ $1'),
+		/has a typo[^]*Edit again/,
+	);
+	t.regex(
+		await edit('y', 0, 'sed -i s/2/mine/ $1; sed -i s/5/theirs/ mnt/a', 'true'),
+		/a changed since[^]*Merge/,
+	);
+	const declined = await edit('n', 6, 'echo typo >$1');
+	t.is(await sh('cat mnt/a mnt/new/b; stat -c %a mnt/a'), 'fixed\nmine\n3\n4\ntheirs\nb\n640\n');
+	t.is(
+		await sh(`cat ${/your copies are in (\S+)/.exec(declined)![1]!}/a; stat -c %a hekafs-edit-*`),
+		'typo\n700\n',
+	);
+});

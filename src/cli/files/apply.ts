@@ -1,0 +1,186 @@
+/** `hfs_config apply` and `undo`: change many files as one, after showing the differences. */
+import {createHash} from 'node:crypto';
+import {createReadStream, createWriteStream, statSync} from 'node:fs';
+import {join} from 'node:path';
+import {buffer} from 'node:stream/consumers';
+import {pipeline} from 'node:stream/promises';
+import {type Command} from 'commander';
+import {type StatusReport} from '../../membership/report.ts';
+import {extractSafely} from '../../store/backup/restore.ts';
+import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {displayPath} from '../../store/journal/log.ts';
+import {formatStamp} from '../../store/transaction/manifest.ts';
+import {type ExitCode, HekafsError} from '../../system/errors.ts';
+import {isWithin, toBytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
+import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
+import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
+import {formatCount} from '../format.ts';
+import {createPainter} from '../terminal.ts';
+import {planApply, wrongTypeError, scanTarget, scanSource, type CopyFlags} from './apply-plan.ts';
+import {requireWritable, conflictError, type Proposal, listRequestedChanges} from './commit.ts';
+import {
+	reportDeployment,
+	addDeployOptions,
+	printText,
+	deploy,
+	NO_DEPLOYMENT,
+	type Deployment,
+	type DeployFlags,
+} from './deploy.ts';
+import {formatProposal} from './diff.ts';
+import {resolvePathArgument} from './history.ts';
+import {planUndo} from './undo-plan.ts';
+import {requireAccepted} from './validate-proposal.ts';
+
+interface ReviewFlags extends DeployFlags {
+	readonly dryRun?: boolean;
+	readonly yes?: boolean;
+}
+
+interface ApplyFlags extends ReviewFlags, CopyFlags {
+	readonly ifMatch?: string;
+}
+
+/** The first bytes of a compressed stream, in hexadecimal (RFC 1952 and RFC 8878). */
+const MAGIC = {gzip: '1f8b', zstd: '28b52ffd'} as const;
+
+/** Extracts an archive from a private copy, because it is read twice. `-` is standard input. */
+const extractSource = async (source: string, signal: AbortSignal): Promise<UnpackDirectory> => {
+	using spool = new UnpackDirectory();
+	const [file, name] = [`${spool.tree}/archive`, source === '-' ? 'standard input' : source];
+	await pipeline(source === '-' ? process.stdin : createReadStream(source), createWriteStream(file), {
+		signal,
+	}).catch((cause: unknown) => {
+		throw isNoSpace(cause)
+			? noSpaceError(file, cause)
+			: new HekafsError('HEKAFS_USAGE', `cannot read ${name}`, {
+					cause,
+					remedy: 'SOURCE is a directory, a tar archive, or - for an archive on standard input.',
+				});
+	});
+	const start = (await buffer(createReadStream(file, {end: 3}))).toString('hex');
+	const compression = (['gzip', 'zstd'] as const).find(each => start.startsWith(MAGIC[each])) ?? 'none';
+	return await extractSafely({file, compression, signal}).catch((error: unknown) => {
+		if (error instanceof Error) error.message = error.message.replace(file, name);
+		throw error;
+	});
+};
+
+/** Shows and validates the changes, asks for confirmation, and deploys them. */
+const review = async (
+	context: CommandContext,
+	report: StatusReport,
+	proposal: Proposal,
+	verb: string,
+	flags: ReviewFlags,
+): Promise<Deployment> => {
+	const {terminal} = context;
+	const [count, target] = [
+		listRequestedChanges(proposal).length,
+		join(report.mountpoint, displayPath(proposal.top)),
+	];
+	if (!context.json())
+		terminal.out(formatProposal(proposal, report.mountpoint, createPainter(terminal.outColours)));
+	await requireAccepted(context, report, proposal);
+	if (count === 0) printText(context, `Nothing to change in ${target}.\n`);
+	else if (flags.dryRun === true)
+		printText(context, `${formatCount(count, 'change')} would be made in ${target}.\n`);
+	if (count === 0 || flags.dryRun === true) return NO_DEPLOYMENT;
+	if (flags.yes !== true)
+		await confirmByTyping(context, verb, ['hfs_config', ...process.argv.slice(2).map(quoteWord)].join(' '));
+	return deploy(context, report, proposal, verb, flags);
+};
+
+const apply = async (
+	context: CommandContext,
+	source: string,
+	given: string,
+	flags: ApplyFlags,
+): Promise<ExitCode> => {
+	const {signal} = context;
+	const report = await requireWritable(context, 'apply', flags.dryRun);
+	const root = report.mountpoint;
+	const top = toBytePath(Buffer.from(toRootRelativePath(await resolvePathArgument(context, given), root)));
+	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
+	using extracted = isDirectory ? undefined : await extractSource(source, signal);
+	const local = await scanSource(extracted?.tree ?? source, top, signal);
+	const current = await scanTarget(root, top, signal);
+	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
+	const stamps = [...current].flatMap(([path, entry]) =>
+		isWithin(path, top) ? [path, formatStamp(entry)] : [],
+	);
+	const digest = createHash('sha256')
+		.update([top, ...stamps].join('\0'))
+		.digest('hex')
+		.slice(0, 32);
+	if (digest !== (flags.ifMatch ?? digest))
+		throw await conflictError(context, [top], `it had the digest ${flags.ifMatch!}`);
+	using copies = new UnpackDirectory();
+	const proposal = planApply(local, {root, current}, flags, copies, signal);
+	const deployment = await review(context, report, proposal, 'apply', flags);
+	if (flags.dryRun === true) printText(context, `Digest for --if-match: ${digest}\n`);
+	return reportDeployment(context, proposal, deployment, {digest});
+};
+
+const addReviewOptions = (command: Command): Command =>
+	addDeployOptions(
+		command
+			.option('--dry-run', 'show and validate the changes without making them')
+			.option('--yes', 'skip the confirmation'),
+	);
+
+/** Registers `hfs_config apply`. */
+export const registerApply: RegisterCommand = (program, context) => {
+	addReviewOptions(program.command('apply'))
+		.description('Make a directory match a local directory or a tar archive, as one change')
+		.argument(
+			'<source>',
+			'a directory, a tar archive (also with gzip or zstd), or - for an archive on standard input',
+		)
+		.argument('<path>', 'the directory in the config filesystem; created if it is missing')
+		.option('--delete', 'also remove what is not in SOURCE')
+		.option('--perms', 'take the modes from SOURCE, also for existing files')
+		.option('--owner', 'take the owners and groups from SOURCE')
+		.option('--if-match <digest>', 'fail if PATH has changed since --dry-run printed this digest')
+		.addHelpText(
+			'after',
+			`
+All nodes see all changes or none. Nothing is changed if a validator rejects a
+file, or if PATH changes after the comparison; the exit code is then 6. It is 1
+if a hook fails with --wait.
+
+Existing files keep their owner, mode and extended attributes. New files belong
+to root, and have their mode in SOURCE without write access for group and
+others. .git is skipped, and symbolic links are not followed.
+
+Examples: review and deploy a checkout; deploy a commit unattended
+  hfs_config apply ./proxy /etc/hekafs/proxy --delete --wait
+  git archive HEAD:proxy | hfs_config apply - proxy --yes --rollback-on-failure`,
+		)
+		.action(
+			context.wrapAction(async (source: string, path: string, flags: ApplyFlags) =>
+				apply(context, source, path, flags),
+			),
+		);
+};
+
+/** Registers `hfs_config undo`. */
+export const registerUndo: RegisterCommand = (program, context) => {
+	addReviewOptions(program.command('undo'))
+		.description('Revert the files of one apply, edit or restore, unless they have changed since')
+		.argument('<id>', 'as printed by that command, and by `log`')
+		.addHelpText('after', '\nExample: revert a deployment\n  hfs_config undo 5b1c07e2d94a --wait')
+		.action(
+			context.wrapAction(async (id: string, flags: ReviewFlags) => {
+				const report = await requireWritable(context, 'undo', flags.dryRun);
+				using proposal = await planUndo(context, report, id);
+				return reportDeployment(
+					context,
+					proposal,
+					await review(context, report, proposal, 'undo', {message: `reverts ${id}`, ...flags}),
+				);
+			}),
+		);
+};

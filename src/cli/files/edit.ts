@@ -1,0 +1,184 @@
+/** `hfs_config edit`: opens private copies of files in an editor, and commits them as one change. */
+import {spawnSync} from 'node:child_process';
+import {
+	existsSync,
+	mkdirSync,
+	mkdtempSync,
+	readFileSync,
+	renameSync,
+	rmSync,
+	statSync,
+	writeFileSync,
+} from 'node:fs';
+import {resolve} from 'node:path';
+import {scanTree, fullPath, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {formatStamp} from '../../store/transaction/manifest.ts';
+import {type ExitCode, describeCauses, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {getParentPath, isWithin, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {createPainter} from '../terminal.ts';
+import {planApply, wrongTypeError, scanTarget} from './apply-plan.ts';
+import {type Proposal, conflictError, requireWritable} from './commit.ts';
+import {
+	type DeployFlags,
+	addDeployOptions,
+	reportDeployment,
+	NO_DEPLOYMENT,
+	printText,
+	deploy,
+} from './deploy.ts';
+import {formatProposal, readEntryContent} from './diff.ts';
+import {resolvePathArgument} from './history.ts';
+import {listParents} from './past-plan.ts';
+import {requireAccepted} from './validate-proposal.ts';
+
+/** The files as they are in the filesystem. A missing file has an empty content. */
+interface EditBase {
+	readonly current: TreeScan;
+	readonly contents: ReadonlyMap<BytePath, Buffer>;
+}
+
+const readBase = async (root: string, paths: readonly BytePath[], signal: AbortSignal): Promise<EditBase> => {
+	const [current, contents] = [new Map<BytePath, ScannedFile>(), new Map<BytePath, Buffer>()];
+	for (const path of paths) {
+		for (const entry of await scanTarget(root, path, signal)) current.set(...entry);
+		if ((current.get(path)?.kind ?? 'file') !== 'file') throw wrongTypeError(path, 'regular file');
+		contents.set(path, readEntryContent(root, path, current.get(path)));
+	}
+	return {current, contents};
+};
+
+/** The variables may contain options, so a shell runs the editor, as in git(1). */
+const runEditor = (files: readonly string[]): void => {
+	const editor = process.env['VISUAL'] || process.env['EDITOR'] || '"$(command -v editor || echo vi)"';
+	const {status} = spawnSync('sh', ['-c', `${editor} "$@"`, 'sh', ...files], {stdio: 'inherit'});
+	if (status !== 0)
+		throw new HekafsError(
+			'HEKAFS_PROGRAM_FAILED',
+			status === 127 ? 'the editor is not installed' : 'the editor has failed',
+			{remedy: 'Nothing was changed. To choose another editor, set VISUAL or EDITOR.'},
+		);
+};
+
+/** Merges another writer's changes into a copy with diff3(1), which marks the lines that both have changed. */
+const mergeInto = (file: string, base: Buffer, theirs: Buffer): void => {
+	if (base.equals(theirs)) return;
+	using temporary = new UnpackDirectory();
+	writeFileSync(`${temporary.tree}/base`, base);
+	writeFileSync(`${temporary.tree}/current`, theirs);
+	const {status, stdout, stderr} = spawnSync('diff3', ['-m', '-E', '-L', 'yours', file, 'base', 'current'], {
+		cwd: temporary.tree,
+		maxBuffer: Infinity,
+	});
+	if (status !== 0 && status !== 1)
+		throw new HekafsError(
+			'HEKAFS_PROGRAM_FAILED',
+			`cannot merge the changes with diff3: ${String(stderr).trim()}`,
+		);
+	const {mode} = statSync(file);
+	writeFileSync(`${file}.merged`, stdout, {mode});
+	renameSync(`${file}.merged`, file);
+};
+
+/** Shows a rejection or a conflict, and asks whether to edit again. Rethrows the error otherwise. */
+const offerRetry = async ({terminal, signal}: CommandContext, error: unknown): Promise<void> => {
+	const code = getErrorCode(error);
+	if (code !== 'HEKAFS_REJECTED' && code !== 'HEKAFS_CONFLICT') throw error;
+	const answer = await terminal.ask(
+		`${describeCauses(error)}\n${code === 'HEKAFS_CONFLICT' ? 'Merge these changes into yours, and edit' : 'Edit'} again? [y/N] `,
+		signal,
+	);
+	if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw error;
+};
+
+const edit = async (
+	context: CommandContext,
+	given: readonly string[],
+	flags: DeployFlags,
+): Promise<ExitCode> => {
+	const {signal, terminal} = context;
+	const root = (await requireWritable(context, 'edit')).mountpoint;
+	const resolved = await Promise.all(
+		given.map(async each => toRootRelativePath(await resolvePathArgument(context, each), root)),
+	);
+	const paths = [...new Set(resolved)].map(each => toBytePath(Buffer.from(each)));
+	let base = await readBase(root, paths, signal);
+	// Not an `UnpackDirectory`, which the next command would remove after a crash or a lost connection.
+	const directory = mkdtempSync(resolve(process.env['TMPDIR'] ?? '/var/tmp', 'hekafs-edit-'));
+	const locate = (path: BytePath): string => fullPath(directory, path).toString();
+	const listEdited = (): BytePath[] =>
+		paths.filter(
+			path => existsSync(locate(path)) && !readFileSync(locate(path)).equals(base.contents.get(path)!),
+		);
+	let isSaved = false;
+	const commit = async (edited: readonly BytePath[]): Promise<ExitCode> => {
+		const report = await requireWritable(context, 'edit');
+		const {current} = await readBase(root, edited, signal);
+		const [before, now] = [base.current, current].map(tree =>
+			edited.map(path => tree.has(path) && formatStamp(tree.get(path)!)),
+		);
+		const changed = edited.filter((_, i) => before![i] !== now![i]);
+		if (changed.length > 0) throw await conflictError(context, changed, 'the editor was started');
+		const entries = await scanTree(directory, {
+			signal,
+			includes: each => edited.some(path => isWithin(path, each)),
+		});
+		using copies = new UnpackDirectory();
+		const top = [...listParents(edited[0]!), edited[0]!].findLast(each =>
+			edited.every(path => isWithin(path, each)),
+		)!;
+		const proposal: Proposal = {
+			...planApply({directory, top: '', entries}, {root, current}, {}, copies, signal),
+			top,
+			conflicts: 'paths',
+		};
+		await requireAccepted(context, report, proposal);
+		printText(context, formatProposal(proposal, root, createPainter(terminal.outColours)));
+		const deployment = await deploy(context, report, proposal, 'edit', flags);
+		isSaved = deployment.rollback === null;
+		return reportDeployment(context, proposal, deployment);
+	};
+	try {
+		for (const [path, content] of base.contents) {
+			mkdirSync(locate(getParentPath(path)), {recursive: true});
+			writeFileSync(locate(path), content);
+		}
+		for (;;) {
+			runEditor(paths.map(locate));
+			if (listEdited().length === 0) break;
+			const code = await commit(listEdited()).catch(async (error: unknown) => offerRetry(context, error));
+			if (code !== undefined) return code;
+			const next = await readBase(root, paths, signal);
+			for (const [path, content] of next.contents) mergeInto(locate(path), base.contents.get(path)!, content);
+			base = next;
+		}
+		isSaved = true;
+		printText(context, 'Nothing was changed.\n');
+		return reportDeployment(context, {changes: []}, NO_DEPLOYMENT);
+	} finally {
+		// An editor that has crashed may have left the work in a swap file.
+		if (isSaved) rmSync(directory, {recursive: true});
+		else terminal.err(`hfs_config: your copies are in ${directory}\n`);
+	}
+};
+
+/** Registers `hfs_config edit`. */
+export const registerEdit: RegisterCommand = (program, context) => {
+	addDeployOptions(program.command('edit'))
+		.description('Edit files in $VISUAL or $EDITOR, and save them as one change')
+		.argument('<path...>', 'the files; a missing one is created unless it stays empty')
+		.addHelpText(
+			'after',
+			`
+After a rejection by a validator or a conflict with another writer, you can edit
+again. Copies that were not saved stay in a private directory, which is printed.
+
+Example: change a proxy's backends together with its routes
+  hfs_config edit proxy/backends.cfg proxy/routes.cfg -m 'add the shop' --wait`,
+		)
+		.action(
+			context.wrapAction(async (paths: readonly string[], flags: DeployFlags) => edit(context, paths, flags)),
+		);
+};

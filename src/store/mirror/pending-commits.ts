@@ -1,0 +1,109 @@
+/**
+ * Lists the paths of the transactions that the mirror may have applied only in part. The list is on disk before the
+ * mirror changes any of them. Without quorum, such a path is served only in its new state (ADR-0096).
+ */
+import {readFileSync} from 'node:fs';
+import {rm} from 'node:fs/promises';
+import pLimit from 'p-limit';
+import {listAncestors, toBytePath, type BytePath} from '../../system/util/byte-path.ts';
+import {replaceFileAsync} from '../../system/util/replace-file.ts';
+import {sleep, unrefClock} from '../../system/util/wait.ts';
+import {REMOVAL_OPERATIONS, type JournalRecord, type FileState} from '../journal/format.ts';
+
+const POLL_MS = 100;
+
+const getListPath = (mirrorDirectory: string): string => `${mirrorDirectory}.pending`;
+
+/** Returns what a transaction can change about a name: its inode, and the access to a directory. Empty for no entry. */
+export const describeEntryState = (state: FileState | null | undefined): string =>
+	state == null ? '' : `${state.ino} ${state.mode} ${state.uid} ${state.gid}`;
+
+/** Reads the list: each path with its new state, from `describeEntryState`. Empty if it is missing or corrupt. */
+export const readPendingCommits = (mirrorDirectory: string): Map<BytePath, string> => {
+	try {
+		// Cast: only root can write the file.
+		return new Map(
+			JSON.parse(readFileSync(getListPath(mirrorDirectory), 'utf8')) as Array<[BytePath, string]>,
+		);
+	} catch {
+		return new Map();
+	}
+};
+
+/** The subset of `MirrorFollower` that shows when a path can leave the list. */
+interface CommitFollower {
+	catchUp(extent: 'readable'): () => boolean;
+	listOutdatedPaths(): readonly BytePath[] | undefined;
+	flush(): Promise<void>;
+}
+
+/** Maintains the list, on the main thread. */
+export class PendingCommits {
+	readonly #file: string;
+	readonly #follower: CommitFollower;
+	readonly #states: Map<BytePath, string>;
+	readonly #writeLock = pLimit(1);
+	#isSaved = true;
+	#isApplied: (() => boolean) | undefined;
+
+	constructor(mirrorDirectory: string, follower: CommitFollower) {
+		this.#file = getListPath(mirrorDirectory);
+		this.#follower = follower;
+		this.#states = readPendingCommits(mirrorDirectory);
+		if (this.#states.size > 0) void this.#removeApplied();
+	}
+
+	/** Adds the paths of a transaction's records, which must already be queued for the follower. */
+	add(records: readonly JournalRecord[]): void {
+		if (records.length === 0) return;
+		for (const {operation, path, to, after} of records)
+			this.#states.set(
+				toBytePath(to ?? path!),
+				REMOVAL_OPERATIONS.has(operation) ? '' : describeEntryState(after),
+			);
+		this.#saveSoon();
+		void this.#removeApplied();
+	}
+
+	/**
+	 * Resolves when the list is on disk.
+	 * @throws The system error.
+	 */
+	async save(): Promise<void> {
+		await this.#writeLock(async () => {
+			if (this.#isSaved) return;
+			this.#isSaved = true;
+			try {
+				await (this.#states.size === 0
+					? rm(this.#file, {force: true})
+					: replaceFileAsync(this.#file, JSON.stringify([...this.#states])));
+			} catch (error) {
+				this.#isSaved = false;
+				throw error;
+			}
+		});
+	}
+
+	/** The follower calls `save` before it replaces an entry, and reports the error then. */
+	#saveSoon(): void {
+		this.#isSaved = false;
+		this.save().catch(() => undefined);
+	}
+
+	async #removeApplied(): Promise<void> {
+		const isApplied = (this.#isApplied = this.#follower.catchUp('readable'));
+		while (this.#states.size > 0 && this.#isApplied === isApplied) {
+			await sleep(unrefClock, POLL_MS);
+			if (!isApplied()) continue;
+			const outdated = new Set(this.#follower.listOutdatedPaths());
+			const applied = [...this.#states.keys()].filter(
+				path => ![path, ...listAncestors(path)].some(each => outdated.has(each)),
+			);
+			if (applied.length === 0) continue;
+			await this.#follower.flush();
+			if (this.#isApplied !== isApplied) return;
+			for (const path of applied) this.#states.delete(path);
+			this.#saveSoon();
+		}
+	}
+}

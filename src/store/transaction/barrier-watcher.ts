@@ -1,0 +1,87 @@
+/** Keeps the mirror, the history and the hooks, which read the private mount, from using a part of a transaction. */
+import pLimit from 'p-limit';
+import {type Backing} from '../../system/backing/backing.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {sleep, unrefClock} from '../../system/util/wait.ts';
+import {isRetryable} from '../journal/ports.ts';
+import {
+	type Scope,
+	BARRIER_CHECK_MS,
+	WHOLE_TREE,
+	listScopesOfPath,
+	overlapsScope,
+} from '../lease/protocol.ts';
+import {LeaseTable} from '../lease/table.ts';
+import {bindWritersDirectory, type WritersDirectory} from '../lease/writers-directory.ts';
+import {type TransactionNode} from './volume.ts';
+
+/** Call a method after a read, and before its result is used. The methods throw as `Backing.call`. */
+export class BarrierWatcher {
+	readonly #node: TransactionNode;
+	readonly #getTable: () => LeaseTable;
+	readonly #readJournals: () => Promise<void>;
+	readonly #lock = pLimit(1);
+	readonly #directories = new WeakMap<Backing, WritersDirectory>();
+	#last: {readonly atMs: number; readonly scopes: readonly Scope[]} = {atMs: -Infinity, scopes: []};
+
+	/** @param readJournals Delivers the new records of all nodes. */
+	constructor(node: TransactionNode, getTable: () => LeaseTable, readJournals: () => Promise<void>) {
+		this.#node = node;
+		this.#getTable = getTable;
+		this.#readJournals = readJournals;
+	}
+
+	/**
+	 * Whether a transaction may be changing one of the paths, where undefined is any path. If not, this node has
+	 * received the journal records of each transaction that an earlier read can have seen.
+	 */
+	async isBarred(paths: ReadonlyArray<BytePath | undefined> = [undefined]): Promise<boolean> {
+		const sinceMs = monotonicMs() - BARRIER_CHECK_MS;
+		await this.#lock(async () => (this.#last.atMs < sinceMs ? this.#check() : undefined));
+		return paths
+			.flatMap(path => (path === undefined ? [WHOLE_TREE] : listScopesOfPath(path)))
+			.some(scope => overlapsScope(this.#last.scopes, scope));
+	}
+
+	/**
+	 * Waits until `isBarred` is false.
+	 * @throws HekafsError HEKAFS_TIMEOUT if the transaction is stuck.
+	 */
+	async wait(path?: BytePath): Promise<void> {
+		while (await this.isBarred([path])) {
+			if (monotonicMs() > this.#getTable().barriers.deadlineMs)
+				throw new HekafsError('HEKAFS_TIMEOUT', 'a transaction has not completed');
+			await sleep(unrefClock, BARRIER_CHECK_MS / 4);
+		}
+	}
+
+	async #check(): Promise<void> {
+		const [table, atMs, backing] = [
+			this.#getTable(),
+			monotonicMs(),
+			this.#node.current?.backingFor('barrier'),
+		];
+		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
+		const directory =
+			this.#directories.get(backing) ?? bindWritersDirectory(backing, () => table.trackStampRequest());
+		this.#directories.set(backing, directory);
+		const {barriers} = table;
+		let {scopes} = barriers;
+		try {
+			const state = await directory.readState();
+			if (state !== undefined) {
+				barriers.recordVersion(state.version, atMs);
+				if (!barriers.isCurrent(atMs))
+					barriers.recordListing(state.version, atMs, await directory.list(state));
+			}
+			({scopes} = barriers);
+			await this.#readJournals();
+		} catch (error) {
+			// An internal file in split brain must not stop the mirror and the hooks.
+			if (isRetryable(error)) throw error;
+		}
+		this.#last = {atMs, scopes};
+	}
+}

@@ -1,0 +1,108 @@
+/** Compares the tree with the state on which a transaction's changes are based. Runs behind the barrier. */
+import {open} from 'node:fs/promises';
+import {
+	getBaseName,
+	getParentPath,
+	type BytePath,
+	listAncestors,
+	isWithin,
+	toBytePath,
+	joinPath,
+} from '../../system/util/byte-path.ts';
+import {toScannedFile} from '../backup/scan.ts';
+import {MIRROR_TREE_NAME} from '../mirror/record.ts';
+import {listNames, readRecordAt} from '../mirror/store.ts';
+import {METADATA_DIRECTORY} from '../lease/protocol.ts';
+import {formatStamp, type TransactionRequest, isUnmanaged} from './manifest.ts';
+import {TransactionVolume, withDirectory, mapSettled, lookUpName} from './volume.ts';
+
+/** A mirror that has every change, except at and below the outdated paths. */
+export interface ProvedMirror {
+	readonly directory: string;
+	readonly outdated: readonly BytePath[];
+}
+
+/** The paths to look up, and the directories to list. */
+interface Comparisons {
+	readonly paths: Set<BytePath>;
+	readonly listings: Set<BytePath>;
+}
+
+const listChildren = async (directory: number, path: BytePath): Promise<readonly BytePath[]> =>
+	(await listNames(directory)).map(name => joinPath(path, name)).filter(each => each !== METADATA_DIRECTORY);
+
+/** Drops the comparisons that succeed in the mirror, so that the cost on the servers does not depend on the tree. */
+const compareWithMirror = async (
+	{directory, outdated: list}: ProvedMirror,
+	expected: ReadonlyMap<BytePath, string>,
+	{paths, listings}: Comparisons,
+): Promise<void> => {
+	const [outdated, parents] = [new Set(list), new Set(list.map(getParentPath))];
+	const isCurrent = (path: BytePath): boolean =>
+		![path, ...listAncestors(path)].some(each => outdated.has(each));
+	await using tree = await open(`${directory}/${MIRROR_TREE_NAME}`);
+	await mapSettled([...paths].filter(isCurrent), async path => {
+		const record = await readRecordAt(tree.fd, path);
+		if (record !== undefined && formatStamp(toScannedFile(record.statx)) === expected.get(path))
+			paths.delete(path);
+	});
+	await mapSettled(
+		[...listings].filter(path => isCurrent(path) && !parents.has(path)),
+		async path => {
+			const children = await withDirectory(tree.fd, path, async fd => listChildren(fd, path));
+			if (children?.every(each => expected.has(each)) === true) listings.delete(path);
+		},
+	);
+};
+
+/**
+ * Finds the paths that differ from `TransactionRequest.expected`.
+ * @returns Those paths, and the `struct statx` of the existing paths to change and of their directories.
+ * @throws HekafsError as `Backing.call`.
+ */
+export const compareTree = async (
+	volume: TransactionVolume,
+	request: TransactionRequest,
+	proveMirror: () => Promise<ProvedMirror | undefined>,
+): Promise<{readonly changed: ReadonlySet<BytePath>; readonly found: ReadonlyMap<BytePath, Buffer>}> => {
+	const [expected, top] = [new Map(request.expected), toBytePath(Buffer.from(request.top))];
+	const wasDirectory = (path: BytePath): boolean => expected.get(path)?.startsWith('directory') === true;
+	const isGuarded = (path: BytePath): boolean =>
+		request.conflicts === 'tree' && isWithin(path, top) && (path === top || !isUnmanaged(path));
+	const paths = new Set([...expected.keys()].filter(isGuarded));
+	const listings = new Set([...paths].filter(wasDirectory));
+	// The servers provide whatever the mirror cannot.
+	if (paths.size > 0)
+		await proveMirror()
+			.then(async mirror => mirror && compareWithMirror(mirror, expected, {paths, listings}))
+			.catch(() => undefined);
+
+	const [changed, found] = [new Set<BytePath>(), new Map<BytePath, Buffer>()];
+	const replaced = new Set(request.changes.flatMap(({what, path}) => (what === 'adjust' ? [] : [path])));
+	for (const {path} of request.changes) {
+		for (const each of ['' as const, ...listAncestors(path), path]) if (expected.has(each)) paths.add(each);
+		if (!expected.has(path) && wasDirectory(getParentPath(path))) listings.add(getParentPath(path));
+		if (!wasDirectory(getParentPath(path)) && !replaced.has(getParentPath(path)))
+			changed.add(getParentPath(path));
+		if (replaced.has(path) && wasDirectory(path)) listings.add(path);
+	}
+	await volume.forEach(
+		'',
+		[...listings],
+		path => path,
+		async (path, fd) => {
+			for (const child of await listChildren(fd, path)) {
+				const isAdded = !expected.has(child) && (isGuarded(child) || replaced.has(child));
+				if (isAdded || (replaced.has(path) && !replaced.has(child))) changed.add(child);
+			}
+		},
+	);
+	await volume.forEach('', [...paths], getParentPath, async (path, fd) => {
+		const statx = await lookUpName(fd, getBaseName(path));
+		if (statx !== null) found.set(path, statx);
+	});
+	for (const path of paths)
+		if (!found.has(path) || formatStamp(toScannedFile(found.get(path)!)) !== expected.get(path))
+			changed.add(path);
+	return {changed, found};
+};

@@ -1,0 +1,138 @@
+/** A transaction's directory in the internal metadata, and its decision (docs/FORMATS.md, "Transactions"). */
+import {randomUUID} from 'node:crypto';
+import {link, mkdir, readFile, rmdir, unlink, utimes} from 'node:fs/promises';
+import {
+	orNull,
+	succeedsUnless,
+	close,
+	createIfAbsent,
+	writeNew,
+	openExistingOrNew,
+} from '../../system/backing/files.ts';
+import {procFdPath} from '../../system/posix/blocking.ts';
+import {O} from '../../system/posix/files.ts';
+import {
+	getParentPath,
+	getBaseName,
+	type BytePath,
+	joinPath,
+	assumeBytePath,
+	listAncestors,
+} from '../../system/util/byte-path.ts';
+import {buildFdPath} from '../mirror/source.ts';
+import {listNames} from '../mirror/store.ts';
+import {METADATA_DIRECTORY, readTimesNs} from '../lease/protocol.ts';
+import {listCommitSteps, toStagedName, type TransactionManifest} from './manifest.ts';
+import {withDirectory, TransactionVolume, lookUpName} from './volume.ts';
+
+export const TRANSACTIONS = assumeBytePath(`${METADATA_DIRECTORY}/transactions`);
+const FILES = assumeBytePath('files');
+/** The directory in `TransactionDirectory.files` that receives the removed entries. It exists until the last step. */
+export const REMOVED = assumeBytePath('removed');
+/** An empty file that exists in advance, because an abort must need no space. */
+const ABORT = assumeBytePath('abort');
+const DECISION = assumeBytePath('decision');
+
+export type TransactionDecision = TransactionManifest | 'abort';
+
+const provideAbortFile = async (files: number): Promise<void> =>
+	close(await openExistingOrNew(String(buildFdPath(files, ABORT)), O.RDONLY, 0o600));
+
+/** Any number of nodes may call these methods concurrently, and repeat them. They throw as `Backing.call`. */
+export class TransactionDirectory {
+	readonly id: string;
+	readonly volume: TransactionVolume;
+	readonly path: BytePath;
+	/** The directory of the staged entries. */
+	readonly files: BytePath;
+
+	constructor(volume: TransactionVolume, id: string) {
+		this.id = id;
+		this.volume = volume;
+		this.path = joinPath(TRANSACTIONS, assumeBytePath(id));
+		this.files = joinPath(this.path, FILES);
+	}
+
+	async create(): Promise<void> {
+		const removed = joinPath(this.files, REMOVED);
+		for (const path of [...listAncestors(removed), removed])
+			await this.volume.inDirectory(getParentPath(path), async fd => {
+				const full = String(buildFdPath(fd, getBaseName(path)));
+				await createIfAbsent(full, async () => mkdir(full, {mode: 0o700}));
+			});
+		await this.volume.inDirectory(this.files, provideAbortFile);
+	}
+
+	/** Shows other nodes that this node is working on the transaction. */
+	async sendHeartbeat(): Promise<void> {
+		await this.volume.inDirectory(this.path, async fd => utimes(procFdPath(fd), new Date(), new Date()));
+	}
+
+	/** Returns a text that changes with each heartbeat; null if the directory is gone. */
+	async readHeartbeat(): Promise<string | null> {
+		const statx = await this.volume.inDirectory(TRANSACTIONS, async fd =>
+			lookUpName(fd, getBaseName(this.path)),
+		);
+		return statx && readTimesNs(statx).join();
+	}
+
+	/**
+	 * Proposes a decision. The proposal is linked from `files`, which is removed before the decision. So a late node
+	 * cannot decide a second time.
+	 * @returns The decision that has won; null if the transaction has been cleaned up.
+	 */
+	async decide(proposal: TransactionDecision): Promise<TransactionDecision | null> {
+		return this.volume.inDirectory(this.path, async fd => {
+			const decision = String(buildFdPath(fd, DECISION));
+			const propose = async (files: number): Promise<boolean> => {
+				const file = String(buildFdPath(files, proposal === 'abort' ? ABORT : assumeBytePath(randomUUID())));
+				await (proposal === 'abort'
+					? provideAbortFile(files)
+					: writeNew(file, JSON.stringify(proposal), 0o600));
+				return createIfAbsent(decision, async () => link(file, decision));
+			};
+			if ((await lookUpName(fd, DECISION)) === null) {
+				if ((await withDirectory(fd, FILES, propose)) === true) return proposal;
+				if ((await lookUpName(fd, DECISION)) === null) return null;
+			}
+			const text = await readFile(decision, 'utf8');
+			// Cast: only root can write the file, and it was complete before it got its name.
+			return text === '' ? 'abort' : (JSON.parse(text) as TransactionManifest);
+		});
+	}
+
+	/** Removes a directory with its contents, except for the subdirectories named in `preserved`. */
+	async removeTree(path: BytePath, preserved: ReadonlySet<BytePath> = new Set()): Promise<void> {
+		const directories = new Set<BytePath>();
+		const names = (await this.volume.inDirectory(path, listNames)) ?? [];
+		await this.volume.forEach(
+			'',
+			names,
+			() => path,
+			async (name, fd) => {
+				if (!(await succeedsUnless(['EISDIR'], succeedsUnless(['ENOENT'], unlink(buildFdPath(fd, name))))))
+					directories.add(name);
+			},
+		);
+		for (const name of directories) if (!preserved.has(name)) await this.removeTree(joinPath(path, name));
+		await this.#removeName(path, rmdir);
+	}
+
+	/** Removes the whole directory, the decision last. */
+	async remove(decision: TransactionDecision | null): Promise<void> {
+		if (decision !== null) {
+			// After a rename on only some bricks, a staged directory is also a part of the tree (GLUSTER.md G18).
+			const placed =
+				decision === 'abort' ? [] : listCommitSteps(decision).map(({path}) => toStagedName(path));
+			await this.removeTree(this.files, new Set(placed));
+			await this.#removeName(joinPath(this.path, DECISION), unlink);
+		}
+		await this.#removeName(this.path, rmdir);
+	}
+
+	async #removeName(path: BytePath, remove: (full: Buffer) => Promise<void>): Promise<void> {
+		await this.volume.inDirectory(getParentPath(path), async fd =>
+			orNull(remove(buildFdPath(fd, getBaseName(path)))),
+		);
+	}
+}

@@ -1,0 +1,104 @@
+/** What a transaction is asked to change, and the manifest from which any node can complete it (ADR-0096). Pure. */
+import {createHash} from 'node:crypto';
+import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
+import {
+	listAncestors,
+	type BytePath,
+	getParentPath,
+	assumeBytePath,
+	getBaseName,
+} from '../../system/util/byte-path.ts';
+import {type ScannedFile} from '../backup/scan.ts';
+import {type XattrList} from '../history/events.ts';
+import {type FileState, type TransactionNote} from '../journal/format.ts';
+
+/** One path to change. `adjust` sets the attributes of an existing directory. `write` creates or replaces an entry. */
+export interface RequestedChange {
+	readonly what: 'write' | 'adjust' | 'remove';
+	readonly path: BytePath;
+	/** Another written path, of which this one is a hard link. */
+	readonly linkOf?: BytePath | undefined;
+}
+
+export interface TransactionRequest extends Pick<TransactionNote, 'verb' | 'top' | 'author' | 'message'> {
+	/** Of hfs_config. */
+	readonly pid: number;
+	/** A private local directory that stands for the root, and has the new entries with their attributes. */
+	readonly source: string;
+	/** Which entries get their mtime from the source. */
+	readonly times: 'none' | 'files' | 'all';
+	/** Sorted by path, with each path once. */
+	readonly changes: readonly RequestedChange[];
+	/** The `formatStamp` of each existing path on which the changes are based, including their directories. */
+	readonly expected: ReadonlyArray<readonly [BytePath, string]>;
+	/**
+	 * `tree`: fail if an expected path has changed, or a name was added below `top`. `paths`: fail if a changed path or
+	 * one of its directories has. `skip`: omit the changes of those paths instead.
+	 */
+	readonly conflicts: 'tree' | 'paths' | 'skip';
+}
+
+/** Holds the locks of the hfs_* scripts. A transaction must neither break a lock nor bring one back. */
+export const SCRIPT_LOCKS = assumeBytePath('.hfs-locks');
+
+/** Whether `apply` leaves an entry and its contents alone. */
+export const isUnmanaged = (path: BytePath): boolean => getBaseName(path) === '.git' || path === SCRIPT_LOCKS;
+
+/** Returns a text that differs after any change of an entry, except for changes of a directory's entries and times. */
+export const formatStamp = ({kind, ino, mode, uid, gid, size, mtime, ctimeMs}: ScannedFile): string =>
+	[kind, ino, mode, uid, gid, ...(kind === 'file' ? [size, mtime.sec, mtime.nsec, ctimeMs] : [])].join(' ');
+
+/** An entry as it will be after the commit. */
+export interface CommittedState extends FileState {
+	readonly xattrs: XattrList;
+	/** Of a symbolic link. */
+	readonly target?: BytePath | undefined;
+}
+
+/** Null stands for no entry. Both states have the same inode if a directory is adjusted. */
+export interface CommitEntry {
+	readonly path: BytePath;
+	/** The inode number of its directory. */
+	readonly parent: string;
+	readonly before: FileState | null;
+	readonly after: CommittedState | null;
+}
+
+/** The content of the decision file of a committed transaction (docs/FORMATS.md, "Transactions"). */
+export interface TransactionManifest extends Pick<TransactionRequest, 'pid' | 'times'> {
+	readonly note: TransactionNote;
+	/** Whether a replaced or removed file has further hard links. */
+	readonly hasLinks: boolean;
+	/** Sorted by path. */
+	readonly entries: readonly CommitEntry[];
+}
+
+/** Whether a state exists and is a directory. */
+export const isDirectoryState = (state: FileState | null | undefined): boolean =>
+	((state?.mode ?? 0) & S_IFMT) === S_IFDIR;
+
+/** Whether an entry only changes the attributes of a directory. */
+export const isAdjustment = ({before, after}: CommitEntry): boolean => before?.ino === after?.ino;
+
+/** Returns the name that a path has in the transaction's directory. */
+export const toStagedName = (path: BytePath): BytePath =>
+	assumeBytePath(createHash('sha256').update(path, 'latin1').digest('hex').slice(0, 32));
+
+/** Lists the entries that need a step of their own. The others are renamed together with their directory. */
+export const listCommitSteps = ({entries}: TransactionManifest): readonly CommitEntry[] => {
+	const renamed = new Set(entries.flatMap(entry => (isAdjustment(entry) ? [] : [entry.path])));
+	return entries.filter(({path}) => !renamed.has(getParentPath(path)));
+};
+
+/** Returns the changes that depend on a path that another writer has changed. */
+export const findAffected = (
+	changes: readonly RequestedChange[],
+	changed: ReadonlySet<BytePath>,
+): readonly RequestedChange[] => {
+	const ancestors = new Set([...changed].flatMap(listAncestors));
+	return changes.filter(
+		({what, path}) =>
+			[path, ...listAncestors(path)].some(each => changed.has(each)) ||
+			(what !== 'adjust' && ancestors.has(path)),
+	);
+};

@@ -1,0 +1,386 @@
+/** Commits changes of many files as one, and completes or discards the transactions of failed nodes (ADR-0096). */
+import {randomBytes} from 'node:crypto';
+import {open, readFile} from 'node:fs/promises';
+import {RESERVE_BYTES} from '../../membership/space.ts';
+import {getCauseErrno, type Backing} from '../../system/backing/backing.ts';
+import {orThrow} from '../../system/backing/files.ts';
+import {getErrorCode, HekafsError} from '../../system/errors.ts';
+import {procFdPath} from '../../system/posix/blocking.ts';
+import * as pooled from '../../system/posix/pooled.ts';
+import {decodeStatx} from '../../system/posix/statx.ts';
+import {isWithin, getParentPath, type BytePath} from '../../system/util/byte-path.ts';
+import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {withTimeout, pollUntil} from '../../system/util/wait.ts';
+import {fullPath} from '../backup/scan.ts';
+import {type RecordedChanges, describeContent} from '../history/events.ts';
+import {History} from '../history/history.ts';
+import {readFreeBytes} from '../history/space.ts';
+import {encodeRecord, type JournalRecord, type FileState, type TransactionNote} from '../journal/format.ts';
+import {Journal} from '../journal/journal.ts';
+import {isRetryable, type JournalOverlay} from '../journal/ports.ts';
+import {Leases} from '../lease/leases.ts';
+import {LeaseTable} from '../lease/table.ts';
+import {countLinks} from '../mirror/record.ts';
+import {Barriers, type BarriersOptions} from './barrier.ts';
+import {compareTree} from './compare.ts';
+import {TransactionDirectory, TRANSACTIONS, type TransactionDecision} from './directory.ts';
+import {
+	findAffected,
+	type TransactionRequest,
+	type TransactionManifest,
+	type CommitEntry,
+} from './manifest.ts';
+import {toJournalRecords, toHistoryChanges} from './records.ts';
+import {rollForward} from './roll-forward.ts';
+import {stageEntries, readSourceStates, discardedError} from './stage.ts';
+import {TransactionVolume, type TransactionNode} from './volume.ts';
+
+const HEARTBEAT_MS = 1000;
+/** Another node takes a transaction over after this time without a heartbeat. That is safe at any moment. */
+const TAKEOVER_MS = 6000;
+/** How often a config server looks for transactions while it has seen none. */
+const SEARCH_MS = 20_000;
+/** How long readers wait for nodes that are slow to read the records, and a shutdown for a commit. */
+const GRACE_MS = 2000;
+const FLUSH = {intervalMs: 200, timeoutMs: 20_000};
+/** The pause after a failure to delete the directory of a finished transaction. */
+const CLEANUP_RETRY_MS = 3_600_000;
+/** Fewer than the journal's ring can hold. */
+const RECORDS_AT_ONCE = 400;
+/** As in the overlay, only a larger change must fit outside the reserve of every server. */
+const SMALL_BYTES = 4 << 20;
+const INODE_BYTES = 8192;
+
+/** Dependencies of `Transactions`. */
+export interface TransactionsOptions extends BarriersOptions {
+	readonly node: TransactionNode & {scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule};
+	readonly history: Pick<History, 'clock' | 'now' | 'record' | 'flush' | 'readFile' | 'report'>;
+	readonly journal: Pick<Journal, 'flush' | 'figures'>;
+	readonly leases: () => Pick<Leases, 'readBasis' | 'invalidate' | 'listOutdatedPaths'> | undefined;
+	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable};
+	readonly mirrorDirectory: string;
+	readonly isServer: () => boolean;
+	/** Lists the other nodes that may be up. */
+	readonly listPeers: () => readonly string[];
+}
+
+export interface TransactionOutcome {
+	/** Absent if nothing was changed. */
+	readonly note?: TransactionNote;
+	/** The paths that another writer has changed; with `conflicts: 'skip'`, the paths that were left alone. */
+	readonly conflicts: readonly BytePath[];
+}
+
+/** The connection to hfs_config. Its signal discards a transaction that is not decided yet. */
+interface TransactionClient {
+	readonly signal: AbortSignal;
+	readonly progress: (text: string, done?: number, total?: number) => void;
+}
+
+/** Runs this node's transactions, and recovers those of other nodes. */
+export class Transactions {
+	readonly #options: TransactionsOptions;
+	readonly #volume: TransactionVolume;
+	/** Heartbeats must not wait behind a large file. */
+	readonly #monitor: TransactionVolume;
+	readonly #barriers: Barriers;
+	readonly #running = new Set<string>();
+	/** The last heartbeat of each other transaction, and since when it is unchanged. */
+	readonly #watched = new Map<string, {readonly heartbeat: string | null; readonly sinceMs: number}>();
+	/** When this node has last finished another's transaction, of which the directory still exists. */
+	readonly #finishedMs = new Map<string, number>();
+	#nextSearchMs = 0;
+	#lastProblem = '';
+	#stopLoop: () => void = () => undefined;
+
+	constructor(options: TransactionsOptions) {
+		this.#options = options;
+		this.#volume = new TransactionVolume(options.node, 'transaction');
+		this.#monitor = new TransactionVolume(options.node, 'barrier');
+		this.#barriers = new Barriers(options);
+	}
+
+	/** Whether this node is working on a transaction. */
+	get isBusy(): boolean {
+		return this.#running.size > 0;
+	}
+
+	start(): void {
+		this.#stopLoop = repeat(this.#options.node.scaleSchedule({intervalMs: HEARTBEAT_MS}), async () =>
+			this.#search().catch((error: unknown) => this.#logProblem(error)),
+		);
+	}
+
+	/** Waits briefly for the running transactions. Other nodes recover the rest. */
+	async stop(): Promise<void> {
+		this.#stopLoop();
+		await pollUntil(() => !this.isBusy, {intervalMs: 20, timeoutMs: GRACE_MS});
+	}
+
+	/**
+	 * Makes all changes or none.
+	 * @throws HekafsError HEKAFS_NO_SPACE or HEKAFS_REFUSED if nothing was changed; HEKAFS_MOUNT_LOST if the outcome is
+	 *   left to the recovery.
+	 */
+	async commit(request: TransactionRequest, client: TransactionClient): Promise<TransactionOutcome> {
+		const transaction = new TransactionDirectory(this.#volume, randomBytes(6).toString('hex'));
+		using _heartbeat = this.#claim(transaction.id);
+		const discard = async (): Promise<void> =>
+			this.#recover(transaction).catch((error: unknown) => this.#logProblem(error));
+		const {manifest, conflicts} = await this.#prepare(transaction, request, client).catch(
+			async (cause: unknown) => {
+				await discard();
+				const isFull = getErrorCode(cause) === 'HEKAFS_NO_SPACE';
+				throw new HekafsError(isFull ? 'HEKAFS_NO_SPACE' : 'HEKAFS_REFUSED', 'cannot make the change', {
+					cause,
+					remedy: `Nothing was changed. ${isFull ? 'Free some space on the config servers' : 'Check `hfs_config status`'}, and try again.`,
+				});
+			},
+		);
+		if (manifest === undefined) return discard().then(() => ({conflicts}));
+		let decision: TransactionDecision | null = null;
+		try {
+			decision = await transaction.decide(manifest);
+			await this.#options.node.ports.atStep?.('commit:decided');
+			await this.#finish(transaction, decision, request.source);
+			if (decision === null || decision === 'abort') throw discardedError();
+			return {note: manifest.note, conflicts};
+		} catch (cause) {
+			if (
+				decision === 'abort' ||
+				(cause instanceof HekafsError && cause.code === 'HEKAFS_STATE_INVALID' && cause.cause === undefined)
+			)
+				throw cause;
+			throw new HekafsError(
+				'HEKAFS_MOUNT_LOST',
+				decision === null
+					? 'the outcome of the change is unknown'
+					: 'the change is committed, but not complete',
+				{
+					cause,
+					remedy: `The cluster ${decision === null ? 'completes or discards' : 'completes'} it within a minute of having quorum. To check, run: hfs_config log --id ${transaction.id}`,
+				},
+			);
+		}
+	}
+
+	/** Sends heartbeats until disposal. */
+	#claim(id: string): Disposable {
+		const transaction = new TransactionDirectory(this.#monitor, id);
+		const stop = repeat({intervalMs: HEARTBEAT_MS}, async () =>
+			transaction.sendHeartbeat().catch(() => undefined),
+		);
+		this.#running.add(id);
+		return {
+			[Symbol.dispose]: () => {
+				stop();
+				this.#running.delete(id);
+			},
+		};
+	}
+
+	async #requireSpace(states: readonly FileState[]): Promise<void> {
+		const bytes = states.reduce((sum, {size}) => sum + size + INODE_BYTES, 0);
+		const fits = async (backing: Backing): Promise<boolean> =>
+			(await readFreeBytes(backing, SEARCH_MS)) - bytes >= RESERVE_BYTES;
+		if (
+			(bytes > 0 && this.#options.node.ports.gate.hasNoSpace) ||
+			(bytes > SMALL_BYTES && !(await this.#volume.withBacking(fits)))
+		)
+			throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the new files');
+	}
+
+	/** The bricks are synchronous (ADR-0069), but a local backend is not. */
+	async #sync(): Promise<void> {
+		if (this.#options.leases() !== undefined) return;
+		await this.#volume.inDirectory('', async root => {
+			await using directory = await open(procFdPath(root));
+			orThrow(await pooled.syncfs(directory.fd), 'syncfs');
+		});
+	}
+
+	/** Stages the entries, adds the barrier, and builds the manifest unless there is a conflict. */
+	async #prepare(
+		transaction: TransactionDirectory,
+		request: TransactionRequest,
+		{signal, progress}: TransactionClient,
+	): Promise<{readonly manifest?: TransactionManifest; readonly conflicts: readonly BytePath[]}> {
+		const {node, history, leases, mirrorDirectory} = this.#options;
+		const wanted = await readSourceStates(request);
+		await this.#requireSpace([...wanted.values()]);
+		await transaction.create();
+		const staged = await stageEntries(transaction, request, wanted, (done, total) => {
+			signal.throwIfAborted();
+			if (done % 100 === 0) progress('copying the files', done, total);
+		});
+		await this.#sync();
+		await node.ports.atStep?.('commit:staged');
+		await this.#barriers.add(transaction.id, request, signal);
+		const {changed, found} = await compareTree(this.#volume, request, async () => {
+			const outdated = await leases()?.listOutdatedPaths();
+			return outdated && {directory: mirrorDirectory, outdated};
+		});
+		await node.ports.atStep?.('commit:compared');
+		signal.throwIfAborted();
+		if (changed.size > 0 && request.conflicts !== 'skip') return {conflicts: [...changed].sort()};
+		const skipped = new Set(findAffected(request.changes, changed).map(({path}) => path));
+		const getState = (path: BytePath): FileState | null =>
+			found.has(path) ? decodeStatx(found.get(path)!) : null;
+		const entries = request.changes
+			.filter(({path}) => !skipped.has(path))
+			.map(({what, path}): CommitEntry => {
+				const [before, directory] = [getState(path), getParentPath(path)];
+				const after =
+					what === 'adjust' ? {...wanted.get(path)!, ino: before!.ino} : (staged.get(path) ?? null);
+				return {
+					path,
+					parent: ((before === null ? staged.get(directory) : undefined) ?? getState(directory)!).ino,
+					before,
+					after,
+				};
+			});
+		if (entries.length === 0) return {conflicts: [...skipped]};
+		const {verb, top, author, message, pid, times} = request;
+		const beforeMs = Math.floor((await history.now()) - history.clock.leadMs);
+		const hasLinks = entries.some(({path}) => found.has(path) && countLinks(found.get(path)!) > 1);
+		const note = {id: transaction.id, verb, top, author, message, changes: entries.length, beforeMs};
+		return {manifest: {note, pid, times, hasLinks, entries}, conflicts: [...skipped]};
+	}
+
+	/**
+	 * Executes a decision and cleans up. A barrier is removed only after the records, so without one they exist.
+	 * @param source As in `TransactionRequest`, on the node that has begun the transaction.
+	 */
+	async #finish(
+		transaction: TransactionDirectory,
+		decision: TransactionDecision | null,
+		source?: string,
+	): Promise<void> {
+		const {node, history} = this.#options;
+		const {atStep, log} = node.ports;
+		let lost = 0;
+		const hasBarrier = async (): Promise<boolean> => (await this.#barriers.list()).includes(transaction.id);
+		if (decision !== null && decision !== 'abort' && (await hasBarrier())) {
+			const unplaced = await rollForward(transaction, decision, source === undefined, atStep);
+			await this.#sync();
+			const manifest = {
+				...decision,
+				entries: decision.entries.filter(({path}) => !unplaced.some(each => isWithin(path, each))),
+			};
+			const changes = await toHistoryChanges(manifest, history.report().fileLimitBytes, async path => {
+				// hfs_config removes the source if it is interrupted.
+				const content =
+					source === undefined ? null : await readFile(fullPath(source, path)).catch(() => null);
+				return content === null ? (await history.readFile(path))?.content : describeContent(content);
+			});
+			await atStep?.('commit:rolled-forward');
+			const atMs = monotonicMs();
+			if (await hasBarrier()) {
+				lost = unplaced.length;
+				await this.#publish(
+					toJournalRecords(manifest),
+					{atMs, changes, uid: 0},
+					manifest.hasLinks || lost > 0,
+				);
+			}
+			await atStep?.('commit:recorded');
+		}
+		// Without a decision, the directory may be new. Only its removal proves that no commit follows.
+		if (decision === null) await transaction.remove(null);
+		await this.#barriers.remove(transaction.id);
+		await atStep?.('commit:visible');
+		if (decision !== null)
+			await transaction.remove(decision).catch((error: unknown) => {
+				if (source === undefined && !isRetryable(error)) this.#finishedMs.set(transaction.id, monotonicMs());
+				this.#logProblem(error);
+			});
+		if (lost > 0) {
+			const message = `transaction ${transaction.id} is incomplete: the servers have lost ${lost} of its files`;
+			log(message);
+			if (source !== undefined)
+				throw new HekafsError('HEKAFS_STATE_INVALID', message, {
+					remedy: 'Run the command again, and then: hfs_config scrub',
+				});
+		}
+	}
+
+	/** @param needsScan Whether the records omit an effect, such as the link count under another name. */
+	async #publish(
+		records: ReadonlyArray<Omit<JournalRecord, 'counter'>>,
+		recorded: RecordedChanges,
+		needsScan: boolean,
+	): Promise<void> {
+		const {history, journal, overlay, leases, quiescer, listPeers} = this.#options;
+		const [ring, {dropped}] = [overlay().records, journal.figures];
+		let counter = 0;
+		for (const [i, record] of records.entries()) {
+			counter = ring.nextCounter();
+			if (i === 0) history.record({...recorded, counter});
+			ring.push(encodeRecord({...record, counter}));
+			if ((i + 1) % RECORDS_AT_ONCE === 0) await journal.flush();
+		}
+		const flushJournal = async (): Promise<boolean> =>
+			journal.flush().then(() => (journal.figures.counters.get(this.#options.node.self) ?? 0) >= counter);
+		const flushHistory = async (): Promise<boolean> => history.flush();
+		// A full disk must not keep the barrier in place. The records then stay queued.
+		const [isWritten] = await Promise.all(
+			[flushJournal, flushHistory].map(async flush => pollUntil(flush, FLUSH)),
+		);
+		if (needsScan || journal.figures.dropped !== dropped || isWritten !== true) await leases()?.invalidate();
+		// A node that shows one new file and then loses quorum must know which other files its mirror lacks.
+		await withTimeout(
+			Promise.all(listPeers().map(async peer => quiescer.ask(peer, {kind: 'follow'}))),
+			GRACE_MS,
+			() => undefined,
+		);
+	}
+
+	/** Discards a transaction unless it is committed, and completes it otherwise. */
+	async #recover(transaction: TransactionDirectory): Promise<void> {
+		await this.#finish(transaction, await transaction.decide('abort'));
+	}
+
+	async #search(): Promise<void> {
+		const {node, isServer, overlay} = this.#options;
+		const nowMs = monotonicMs();
+		const {barriers} = overlay().leases;
+		const seesBarrier = barriers.scopes.length > 0 && nowMs - barriers.barredAtMs < SEARCH_MS;
+		const isDue = seesBarrier || this.#watched.size > 0 || (isServer() && nowMs >= this.#nextSearchMs);
+		if (!isDue || node.ports.gate.state !== 'open') return;
+		this.#nextSearchMs = nowMs + SEARCH_MS;
+		const listed =
+			(await this.#monitor.withBacking(async backing =>
+				backing.call('listCached', [TRANSACTIONS], {timeoutMs: SEARCH_MS}),
+			)) ?? [];
+		for (const [id, atMs] of this.#finishedMs)
+			if (!listed.includes(id) || nowMs - atMs > CLEANUP_RETRY_MS) this.#finishedMs.delete(id);
+		const ids = new Set([
+			...(seesBarrier ? await this.#barriers.list() : []),
+			...listed.filter(id => !this.#finishedMs.has(id)),
+		]);
+		for (const id of this.#watched.keys()) if (!ids.has(id)) this.#watched.delete(id);
+		for (const id of ids)
+			if (!this.#running.has(id)) await this.#watch(id).catch((error: unknown) => this.#logProblem(error));
+	}
+
+	async #watch(id: string): Promise<void> {
+		const monitored = new TransactionDirectory(this.#monitor, id);
+		const [heartbeat, seen] = [await monitored.readHeartbeat(), this.#watched.get(id)];
+		if (seen?.heartbeat !== heartbeat) this.#watched.set(id, {heartbeat, sinceMs: monotonicMs()});
+		else if (monotonicMs() - seen.sinceMs >= TAKEOVER_MS) {
+			this.#watched.set(id, {heartbeat, sinceMs: monotonicMs()});
+			await monitored.sendHeartbeat();
+			using _heartbeat = this.#claim(id);
+			await this.#recover(new TransactionDirectory(this.#volume, id));
+			this.#options.node.ports.log(`recovered the interrupted transaction ${id}`);
+		}
+	}
+
+	/** Logs a problem unless it repeats the previous one, or the control loop reports it. Names no user's file. */
+	#logProblem(error: unknown): void {
+		const problem = `cannot finish a transaction, and will try again: ${getCauseErrno(error) ?? getErrorCode(error) ?? 'its decision file is invalid'}`;
+		if (!isRetryable(error) && problem !== this.#lastProblem)
+			this.#options.node.ports.log((this.#lastProblem = problem));
+	}
+}
