@@ -66,6 +66,7 @@ const CHECKS = {
 	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
 	age: {missing: 'age', check: () => hasProgram('age')},
+	haproxy: {missing: 'haproxy', check: () => hasProgram('haproxy')},
 	rsync: {missing: 'rsync', check: () => hasProgram('rsync')},
 	namespaces: {missing: 'permission to create namespaces (unshare)', check: canUnshare},
 	overlayfs: {missing: 'overlayfs in the kernel', check: () => hasFilesystem('overlay')},
