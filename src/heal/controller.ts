@@ -74,13 +74,13 @@ export class Controller {
 	/** `ClusterView.notJoined` as it was last recorded in the node's problems. */
 	#reportedNotJoined: Reason | undefined;
 	/**
-	 * Whether this node holds no locks, switched over by itself and has not been used since. Its own count of pending
-	 * heals would only repeat the servers' count and slow their healing, so it waits for their reports instead
-	 * (ADR-0077).
+	 * Whether this node holds no locks, has joined or switched over by itself, and has not been used since. Its own
+	 * count of pending heals would only repeat the servers' count and slow their healing, so it waits for their reports
+	 * instead (ADR-0077).
 	 */
 	#awaitsServerCount = false;
-	/** `ClusterView.areServersHealthy` as of the last round of discovery. */
-	#areServersHealthy = false;
+	/** Whether the servers' reports replace a routine count of pending heals, as of the last round of discovery. */
+	#trustsReports = false;
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
 	#previouslyUp: ReadonlySet<NodeUuid> = new Set();
@@ -158,8 +158,12 @@ export class Controller {
 		node.highestKnownEpoch = Math.max(node.highestKnownEpoch, newest?.epoch ?? 0);
 		const {areServersHealthy = false, members} = clusterView();
 		if (members !== undefined) node.clusterSize = members + 1;
-		if (this.#areServersHealthy && !areServersHealthy) this.#heals.expedite();
-		this.#areServersHealthy = areServersHealthy;
+		// If a busy server misses polls, the other servers count heals. Counts by all idle nodes would add to its load.
+		const set = node.current?.set;
+		const trustsReports =
+			areServersHealthy || (node.isIdle && set !== undefined && this.#areServersClean(set));
+		if (this.#trustsReports && !trustsReports) this.#heals.expedite();
+		this.#trustsReports = trustsReports;
 		const pending = node.state?.pending;
 		if (pending != null && clusterView().activeChanges.includes(computeSetId(pending.change.to)))
 			node.coordinatorSeenAtMs = node.ports.now();
@@ -429,10 +433,15 @@ export class Controller {
 		// Do nothing before the first poll: a newer set may have come into use while this node was down.
 		if (action.kind === 'none' || action.kind === 'rebuild-brick' || !node.polled) return;
 		if (isSuspended && !(missed && this.#brickMissed)) return;
+		// A first count would also check the readiness of every member, twice for each join.
+		const isJoiningHealthy =
+			action.kind === 'adopt' &&
+			node.state === undefined &&
+			isReportedHealthy(clusterView().sets, action.set);
 		const run = async (): Promise<void> => runAction(node, action);
 		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
 		this.#trackServers();
-		this.#awaitsServerCount = isFollowing && !node.ports.overlay.hasLocks();
+		this.#awaitsServerCount = (isFollowing || isJoiningHealthy) && !node.ports.overlay.hasLocks();
 		if (node.problems.has('mount') || node.problems.has('brick'))
 			this.#retryAtMs = node.ports.now() + RETRY_MS;
 		else this.#heals.invalidate();
@@ -455,7 +464,7 @@ export class Controller {
 		if (this.#awaitsServerCount) return;
 		// A count costs a process and a connection to every brick. So in the steady state each server checks only its own
 		// brick, and all nodes trust the servers' reports.
-		const trustsServers = this.#heals.isSteady && this.#areServersHealthy;
+		const trustsServers = this.#heals.isSteady && this.#trustsReports;
 		const brick = state?.brick?.directory;
 		if (trustsServers && brick === undefined) return;
 		const count = async (): Promise<HealSummary> =>

@@ -75,6 +75,48 @@ test('counts no heals while the indices of all config servers are empty', async 
 	);
 });
 
+/** Returns a function that reads how often a node has counted heals since this call. */
+const trackCounts = (run: SimulatedRun, number: number): (() => number) => {
+	const {bricks} = run.cluster.daemon(number).node.ports;
+	const countHeals = bricks.countHeals.bind(bricks);
+	let counts = 0;
+	bricks.countHeals = async (...args) => (counts++, countHeals(...args));
+	return () => counts;
+};
+
+for (const health of ['healthy', 'degraded'] as const)
+	test(`${health === 'healthy' ? 'counts no' : 'counts'} heals on a node that joins a ${health} cluster`, async t => {
+		const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
+		const {cluster} = run;
+		await run.awaitConvergence();
+		cluster.crash(4);
+		if (health === 'degraded') cluster.powerOff(3);
+		await run.advance(10_000);
+		cluster.machine(4).stateFile = undefined;
+		cluster.startDaemon(cluster.machine(4));
+		const counts = trackCounts(run, 4);
+		await run.advance(10_000);
+		t.is(cluster.daemon(4).loop.decision.health, health);
+		t.is(counts() > 0, health === 'degraded');
+	});
+
+test('counts no heals on an idle node until all config servers miss their polls', async t => {
+	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2]});
+	await run.awaitConvergence();
+	await run.advance(60_000);
+	const counts = [2, 3, 4].map(number => trackCounts(run, number));
+	// The bricks keep running.
+	run.cluster.crash(1);
+	await run.advance(60_000);
+	t.deepEqual(
+		counts.map(read => read() > 0),
+		[true, true, false],
+	);
+	run.cluster.crash(2);
+	await run.advance(5000);
+	t.not(counts[2]!(), 0);
+});
+
 test('probes less often on an idle node the larger the cluster, and normally once it is used', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
 	await run.awaitConvergence();
