@@ -81,10 +81,13 @@ export interface AdmissionBatches {
 export const createAdmissionBatches = (context: TrustContext): AdmissionBatches => ({
 	survey: batchCalls(async (joining: readonly NodeUuid[]) => {
 		const [own, pools] = await Promise.all([
-			context.discovery.listPeers(),
+			// The poll follows the listing, so that it finds an address for every listed peer.
+			context.discovery.listPeers().then(async peers => {
+				await context.discovery.pollNodes([...joining, ...otherMembers(context)]);
+				return peers;
+			}),
 			fetchServerPools(context, requireMemberState(context).set),
 		]);
-		await context.discovery.pollNodes([...joining, ...otherMembers(context)]);
 		return {own, pools};
 	}),
 	commit: batchCalls(async (updates: readonly KeyringUpdate[]) => {

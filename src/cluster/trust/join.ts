@@ -12,7 +12,8 @@ import {Keyring} from '../../membership/keyring.ts';
 import {sleep} from '../../system/util/wait.ts';
 import {displayName, otherMembers, localNodeName, type TrustContext} from './context.ts';
 
-const REQUEST_TIMEOUT_MS = 40_000;
+/** Longer than the issuer's own limit for handling the request, which includes waits for unresponsive members. */
+const REQUEST_TIMEOUT_MS = 65_000;
 const MOUNT_TIMEOUT_MS = 60_000;
 const POLL_MS = 100;
 /** How long the join waits for a running reconcile action of the control loop. */
