@@ -208,7 +208,11 @@ const formatChangeRow = (count: number, command: Command, both: PairedChanges): 
 
 /** Starts a cluster without the debug logging that tests use. */
 const startCluster = async (count: number): Promise<Cluster> =>
-	Cluster.up(count, {env: DEFAULT_TIMING, glusterd: count <= MAX_REAL_GLUSTERDS || 'stand-in'});
+	Cluster.up(count, {
+		env: DEFAULT_TIMING,
+		glusterd: count <= MAX_REAL_GLUSTERDS || 'stand-in',
+		hasOwnSession: true,
+	});
 
 /**
  * Makes the first nodes config servers, runs `init`, and joins the others, all but the last concurrently.

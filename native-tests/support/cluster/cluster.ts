@@ -145,6 +145,8 @@ export interface ClusterOptions {
 	readonly env?: Readonly<Record<string, string>>;
 	/** Further environment variables for the hekafsd of single hosts, by host name. */
 	readonly hostEnv?: Readonly<Record<string, Readonly<Record<string, string>>>>;
+	/** As in `HekafsdOptions`. */
+	readonly hasOwnSession?: boolean;
 	/** As in `LabOptions`; default true. */
 	readonly glusterd?: LabOptions['glusterd'];
 	/** As in `LabOptions`. */
@@ -258,8 +260,11 @@ export class Cluster implements AsyncDisposable {
 	/** Starts hekafsd on a host and waits until it has mounted. It inherits DEBUG. */
 	async start(host: Host): Promise<void> {
 		await this.#options.beforeStart?.(host);
-		const {env, hostEnv} = this.#options;
-		const daemon = await host.startHekafsd({env: {...TEST_TIMING, ...env, ...hostEnv?.[host.name]}});
+		const {env, hostEnv, hasOwnSession = false} = this.#options;
+		const daemon = await host.startHekafsd({
+			env: {...TEST_TIMING, ...env, ...hostEnv?.[host.name]},
+			hasOwnSession,
+		});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
 	}
 

@@ -17,6 +17,12 @@ interface DaemonHost {
 	spawn(argv: readonly string[], env?: Readonly<Record<string, string>>): Promise<HostProcess>;
 }
 export interface HekafsdOptions {
+	/**
+	 * Whether hekafsd runs in a new session. Otherwise all hekafsd processes share one autogroup, and on a saturated
+	 * machine together get the CPU share of one GlusterFS daemon.
+	 * @see sched(7)
+	 */
+	readonly hasOwnSession?: boolean;
 	/** Extra command-line flags. */
 	readonly flags?: readonly string[];
 	readonly env?: Readonly<Record<string, string>>;
@@ -55,9 +61,16 @@ export const startGlusterd = async (host: DaemonHost): Promise<void> => {
  */
 export const startHekafsd = async (
 	host: DaemonHost,
-	{flags = [], env, mountpoint = DEFAULT_MOUNTPOINT, program = hekafsdPath}: HekafsdOptions = {},
+	{
+		flags = [],
+		env,
+		mountpoint = DEFAULT_MOUNTPOINT,
+		program = hekafsdPath,
+		hasOwnSession = false,
+	}: HekafsdOptions = {},
 ): Promise<HostProcess> => {
-	const daemon = await host.spawn(['node', program, '--foreground', ...flags], env);
+	const argv = ['node', program, '--foreground', ...flags];
+	const daemon = await host.spawn(hasOwnSession ? ['setsid', ...argv] : argv, env);
 	try {
 		// The mount table alone is not enough: it may still list the mount of a killed daemon.
 		await waitFor(() => daemon.output().includes('hekafsd: mounted') || !daemon.running(), {
