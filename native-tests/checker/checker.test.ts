@@ -1,7 +1,7 @@
 /** Unit tests of the consistency checker (`npm run test:consistency`): it must reject ledgers with planted violations. */
 import test from 'ava';
 import {listShortfalls} from './coverage.ts';
-import {type Operation, parseLedger, type Tree} from './ledger.ts';
+import {type Ledgers, type Operation, parseLedger, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS} from './workload.ts';
@@ -140,6 +140,14 @@ for (const [title, tree, ledgers, expected] of PLANTED) {
 	});
 }
 
+const parseNodeLines = (lines: readonly string[]): Ledgers =>
+	new Map(
+		['h1', 'h2', 'h3'].map(node => [
+			node,
+			lines.filter(line => line.startsWith(node)).flatMap(line => parseLedger(`${line.slice(3)}\n`)),
+		]),
+	);
+
 /** The writes of h1's register, with their invocation and return times. The outcome of the third is unknown. */
 const WRITES = ['= set h1 1 10 20', '= set h1 2 30 40', '! set h1 3 50 60 EIO', '= set h1 4 70 80'];
 const RESTART: Restart = {node: 'h2', fromUs: 100, toUs: 110};
@@ -234,22 +242,73 @@ const READ_CASES: ReadonlyArray<readonly [string, readonly string[], RegExp?]> =
 ];
 for (const [title, lines, expected] of READ_CASES) {
 	test(`${expected === undefined ? 'accepts' : 'rejects'} ${title}`, t => {
-		const all = [...WRITES.map(line => `h1 ${line}`), ...lines];
-		const ledgers = new Map(
-			['h1', 'h2', 'h3'].map(node => [
-				node,
-				all.filter(line => line.startsWith(node)).flatMap(line => parseLedger(`${line.slice(3)}\n`)),
-			]),
-		);
+		const ledgers = parseNodeLines([...WRITES.map(line => `h1 ${line}`), ...lines]);
 		const messages = checkRegisterReads(ledgers, [RESTART]);
 		t.is(messages.length, expected === undefined ? 0 : 1, messages.join('\n'));
 		if (expected !== undefined) t.regex(messages[0]!, expected);
 	});
 }
 
-test('a run is incomplete without enough writes, reads from each source, effective faults and changes', t => {
+/** The second and the third commit overlap, the fourth is refused, and the outcome of the fifth is unknown. */
+const COMMITS = [
+	'h1 = commit release 1 10 20',
+	'h1 = commit release 2 30 40',
+	'h3 = commit release 3 30 40',
+	'h1 ! commit release 4 50 55 exit-6',
+	'h1 ! commit release 5 60 65 exit-1',
+];
+
+/** Title, the reads of h2, the final value of each file, and the only expected violation. */
+const COMMIT_CASES: ReadonlyArray<readonly [string, readonly string[], string, RegExp?]> = [
+	['concurrent commits in any order', ['= read release-a 3 31 32', '= read release-b 2 33 34'], '222'],
+	[
+		'an old file after a new file of a commit',
+		['= read release-a 2 31 32', '= read release-b 1 33 34'],
+		'222',
+		/^not atomic: h2 read 2 .*release-a.* before h2 read 1 .*release-b/,
+	],
+	[
+		'a mixture of concurrent commits',
+		['= read release-a 3 41 42', '= read release-b 2 43 44'],
+		'222',
+		/^not atomic/,
+	],
+	[
+		'a missing file of the first commit',
+		['= read release-a 1 11 12', '! read release-b 0 13 14 ENOENT'],
+		'222',
+		/^not atomic: .* read ENOENT/,
+	],
+	['a file of a refused commit', ['= read release-a 4 56 57'], '222', /was refused/],
+	['a failed commit that takes effect late', ['= read release-a 2 70 71', '= read release-b 5 72 73'], '555'],
+	['a failed commit that appears and disappears', ['= read release-a 5 70 71'], '222', /^not atomic/],
+	[
+		'an old commit or EROFS without quorum',
+		['= offline-read release-a 1 41 42', '! offline-read release-b 0 43 44 EROFS'],
+		'333',
+	],
+	[
+		'a mixture of commits without quorum',
+		['= offline-read release-a 2 41 42', '= offline-read release-b 1 43 44'],
+		'222',
+		/^not atomic/,
+	],
+	['a half-completed commit in the final tree', [], '522', /mixes the commits 5, 2/],
+];
+for (const [title, reads, [a, b, c], expected] of COMMIT_CASES) {
+	test(`${expected === undefined ? 'accepts' : 'rejects'} ${title}`, t => {
+		const ledgers = parseNodeLines([...COMMITS, ...reads.map(line => `h2 ${line}`)]);
+		const registers = {'release-a': a!, 'release-b': b!, 'release-c': c!};
+		const messages = findViolations(ledgers, {...TREE, registers, logs: {}}, []);
+		t.is(messages.length, expected === undefined ? 0 : 1, messages.join('\n'));
+		if (expected !== undefined) t.regex(messages[0]!, expected);
+	});
+}
+
+test('a run is incomplete without enough writes, commits, reads from each source, effective faults and changes', t => {
 	const enough = {
 		acknowledgedWrites: 150,
+		commits: 3,
 		readCounts: {mirror: 700, lease: 600, uncached: 600},
 		faults: new Map([['power cut', 1]]),
 		changes: 1,
@@ -259,6 +318,7 @@ test('a run is incomplete without enough writes, reads from each source, effecti
 	t.is(listShortfalls(enough, 120_000).length, 4);
 	const idle = {
 		acknowledgedWrites: 0,
+		commits: 0,
 		readCounts: {...enough.readCounts, mirror: 9},
 		faults: new Map([['power cut', 0]]),
 		changes: 0,
@@ -266,6 +326,7 @@ test('a run is incomplete without enough writes, reads from each source, effecti
 	};
 	t.deepEqual(listShortfalls(idle, 0), [
 		'acknowledged writes: 0 of 150',
+		'commits of several files: 0 of 3',
 		'reads from the source "mirror": 9 of 600',
 		'percentage of reads from the mirror: 0 of 34',
 		'schedules with moved and linked files: 0 of 1',

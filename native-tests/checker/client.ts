@@ -3,10 +3,13 @@
  * (ledger.ts).
  * - `node client.js write ROOT NODE NODES` makes changes until it is stopped (workload.ts). NODES is comma-separated.
  * - `node client.js read ROOT NODE NODES` reads the registers until it is stopped.
+ * - `node client.js commit ROOT NODE NODES` commits and reads the files in `RELEASE` until it is stopped.
  * - `node client.js dump ROOT NODE NODES` prints the tree as JSON.
  */
+import {spawnSync} from 'node:child_process';
 import fs from 'node:fs';
 import path from 'node:path';
+import {hfsConfigPath} from '../support/programs.ts';
 import {type Action, type DIRECTORIES, buildTempName, parseLedger, type Tree} from './ledger.ts';
 import {
 	buildKey,
@@ -15,6 +18,8 @@ import {
 	listKeys,
 	listRegisterDirectories,
 	RARE_KINDS,
+	RELEASE,
+	RELEASE_KEYS,
 } from './registers.ts';
 import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
 
@@ -35,6 +40,11 @@ const POLL_MS = 100;
 const RETRY_PAUSE_MS = 500;
 /** Every second file is removed after this many rounds. */
 const REMOVE_AFTER_ROUNDS = 5;
+/** Pause between the reads that await a commit. It is shorter than the renames of one commit. */
+const COMMIT_READ_PAUSE_MS = 20;
+const COMMIT_LIMIT_MS = 120_000;
+/** On a tmpfs of the host, so that a power cut leaves no files behind. */
+const COMMIT_SCRATCH = '/run/committer';
 
 interface Client {
 	readonly root: string;
@@ -105,6 +115,7 @@ const readInBurst = (
 	client: Client,
 	keys: readonly string[],
 	shouldContinue: (hasChanged: boolean) => boolean,
+	pauseMs = BURST_PAUSE_MS,
 ): void => {
 	const last = new Map<string, Read & {readonly isLogged: boolean}>();
 	for (let i = 0, hasChanged = false; shouldContinue(hasChanged); i++) {
@@ -115,13 +126,13 @@ const readInBurst = (
 		hasChanged = isNew && previous !== undefined;
 		if (isNew) fs.writeSync(client.ledger, (previous?.isLogged === false ? previous.line : '') + read.line);
 		last.set(key, {...read, isLogged: isNew});
-		sleep(BURST_PAUSE_MS);
+		sleep(pauseMs);
 	}
 	for (const {line, isLogged} of last.values()) if (!isLogged) fs.writeSync(client.ledger, line);
 };
 
 const runReader = (client: Client): void => {
-	const keys = listKeys(client.nodes);
+	const keys = [...listKeys(client.nodes), ...RELEASE_KEYS];
 	for (let i = 0; !isStopped(); i++) {
 		readInBurst(client, keys, () => fs.existsSync(FILES.readContinuously) && !isStopped());
 		const cycle = findCycle(readClockUs()) + 1;
@@ -220,6 +231,42 @@ const runWriter = (client: Client): void => {
 	}
 };
 
+const commit = (client: Client, value: number): void => {
+	const source = path.join(COMMIT_SCRATCH, RELEASE);
+	fs.mkdirSync(source, {recursive: true});
+	for (const key of RELEASE_KEYS) fs.writeFileSync(path.join(source, key), String(value));
+	attempt(client, 'commit', RELEASE, value, () => {
+		const {status, signal} = spawnSync(
+			process.execPath,
+			[hfsConfigPath, 'apply', source, path.join(client.root, RELEASE), '--yes', '--json'],
+			{env: {...process.env, TMPDIR: COMMIT_SCRATCH}, timeout: COMMIT_LIMIT_MS, killSignal: 'SIGKILL'},
+		);
+		if (status !== 0) throw Object.assign(new Error('apply failed'), {code: signal ?? `exit-${status!}`});
+	});
+};
+
+/** The nodes take turns, because a commit costs half a second of CPU time. In every third cycle, two nodes compete. */
+const runCommitter = (client: Client): void => {
+	const {node, nodes} = client;
+	for (;;) {
+		const cycle = Math.round(readClockMs() / CYCLE_MS);
+		while (readClockMs() < (cycle + 0.5) * CYCLE_MS && !isStopped()) sleep(POLL_MS);
+		if (isStopped()) return;
+		if (fs.existsSync(FILES.pauseWriting)) continue;
+		const turn = (cycle + nodes.indexOf(node)) % nodes.length;
+		if (turn === 0 || (turn === 1 && cycle % 3 === 0)) commit(client, cycle * nodes.length + turn);
+		else
+			readInBurst(
+				client,
+				RELEASE_KEYS,
+				hasChanged => !hasChanged && findCycle(readClockUs()) === cycle,
+				COMMIT_READ_PAUSE_MS,
+			);
+		// Once one file is new, all must be.
+		for (const key of RELEASE_KEYS) fs.writeSync(client.ledger, readRegister(client, key).line);
+	}
+};
+
 const readTree = (root: string, nodes: readonly string[]): Tree => {
 	const contents = (directory: string): Record<string, string> =>
 		Object.fromEntries(
@@ -240,7 +287,8 @@ const readTree = (root: string, nodes: readonly string[]): Tree => {
 const [mode, root = '', node = '', nodes = ''] = process.argv.slice(2);
 if (mode === 'dump') process.stdout.write(JSON.stringify(readTree(root, nodes.split(','))));
 else {
-	const ledgerPath = mode === 'write' ? FILES.writerLedger : FILES.readerLedger;
+	const ledgerPath =
+		mode === 'write' ? FILES.writerLedger : mode === 'commit' ? FILES.committerLedger : FILES.readerLedger;
 	const client = {
 		root,
 		node,
@@ -254,5 +302,6 @@ else {
 	for (const {action, key, number} of parseLedger(text))
 		if (action === 'stage') client.values.set(key, number);
 	if (mode === 'write') runWriter(client);
+	else if (mode === 'commit') runCommitter(client);
 	else runReader(client);
 }

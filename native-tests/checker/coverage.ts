@@ -1,9 +1,12 @@
 /** What a run of the consistency checker must have exercised before the absence of violations counts. Pure. */
 import {type ReadCounts} from '../support/cluster/read-sources.ts';
+import {isRead, type Operation} from './ledger.ts';
 
 /** What a run has done so far. */
 export interface RunCoverage {
 	readonly acknowledgedWrites: number;
+	/** Commits of several files that were acknowledged and read. */
+	readonly commits: number;
 	/** Read requests by source, of all nodes. */
 	readonly readCounts: ReadCounts;
 	/** How often each selected fault has taken effect. */
@@ -15,8 +18,17 @@ export interface RunCoverage {
 }
 
 const WRITES_PER_MINUTE = 150;
+const MINIMUM_COMMITS = 3;
 const READS_PER_SOURCE_AND_MINUTE = 600;
 export const MIRROR_PERCENT = 34;
+
+/** Counts the acknowledged commits whose value was also read, in the ledgers of the committers. */
+export const countObservedCommits = (operations: readonly Operation[]): number => {
+	const values = new Set(operations.filter(isRead).map(({number}) => number));
+	return operations.filter(
+		({action, result, number}) => action === 'commit' && result === 'done' && values.has(number),
+	).length;
+};
 
 /** Returns the percentage of the read requests that the mirrors have served, rounded down. */
 export const computeMirrorPercent = ({mirror, lease, uncached}: ReadCounts): number =>
@@ -27,7 +39,7 @@ export const computeMirrorPercent = ({mirror, lease, uncached}: ReadCounts): num
  * @param durationMs The requested duration. The minimums grow with it, and are at least those of one minute.
  */
 export const listShortfalls = (
-	{acknowledgedWrites, readCounts, faults, changes, schedules}: RunCoverage,
+	{acknowledgedWrites, commits, readCounts, faults, changes, schedules}: RunCoverage,
 	durationMs: number,
 ): string[] => {
 	const minutes = Math.max(1, Math.floor(durationMs / 60_000));
@@ -35,6 +47,7 @@ export const listShortfalls = (
 		count < minimum ? [`${what}: ${count} of ${minimum}`] : [];
 	return [
 		...check('acknowledged writes', acknowledgedWrites, WRITES_PER_MINUTE * minutes),
+		...check('commits of several files', commits, Math.max(MINIMUM_COMMITS, minutes)),
 		...Object.entries(readCounts).flatMap(([source, count]) =>
 			check(`reads from the source "${source}"`, count, READS_PER_SOURCE_AND_MINUTE * minutes),
 		),

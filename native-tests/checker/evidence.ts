@@ -11,7 +11,7 @@ const DUMP_BRICKS_SCRIPT =
 
 const saveHostEvidence = async (cluster: Cluster, host: Host, directory: string): Promise<void> => {
 	await mkdir(directory, {recursive: true});
-	for (const source of ['var/log/hekafs', FILES.writerLedger, FILES.readerLedger])
+	for (const source of ['var/log/hekafs', FILES.writerLedger, FILES.readerLedger, FILES.committerLedger])
 		await cp(join(host.directory, source), join(directory, source), {recursive: true});
 	const texts = {
 		'hekafsd.log': cluster.readDaemonOutput(host),

@@ -5,13 +5,15 @@ export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 /**
  * - `stage`: writes the next value of one of the node's registers (registers.ts) to a temporary file
  * - `set`: renames that file to the register; the values increase
+ * - `commit`: writes a unique value to all files in `RELEASE` with `hfs_config apply`; its errno is `exit-CODE`
  * - `read`: reads a register, with `.hekafs/writable` present before and after
  * - `offline-read`: any other read of a register
  * - `claim`: exclusively creates a name that all nodes compete for
  * - `append`: appends a line to the node's log
  * - `make`, `remove`: create and remove one of the node's own files
  */
-export type Action = 'stage' | 'set' | 'read' | 'offline-read' | 'claim' | 'append' | 'make' | 'remove';
+export type Action =
+	'stage' | 'set' | 'commit' | 'read' | 'offline-read' | 'claim' | 'append' | 'make' | 'remove';
 
 /**
  * Returns the temporary name of a register's value. Each value has its own, because a rename with an unknown outcome
@@ -42,7 +44,7 @@ export type Ledgers = ReadonlyMap<string, readonly Operation[]>;
 export const isRead = ({action}: Operation): boolean => action === 'read' || action === 'offline-read';
 
 /** Errnos that guarantee that the operation had no effect. */
-const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST']);
+const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST', 'exit-6']);
 
 /**
  * Parses a ledger into its operations, in order.

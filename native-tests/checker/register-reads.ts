@@ -31,8 +31,14 @@ interface Observation {
 	readonly canBeStale: boolean;
 }
 
-const describeOperation = (node: string, {action, key, number, errno, invokedUs}: Operation): string => {
-	const verb = action === 'set' ? `wrote ${number} to` : `read ${errno === 'ENOENT' ? errno : number} from`;
+export const describeOperation = (
+	node: string,
+	{action, key, number, errno, invokedUs}: Operation,
+): string => {
+	const verb =
+		action === 'set' || action === 'commit'
+			? `wrote ${number} to`
+			: `read ${errno === 'ENOENT' ? errno : number} from`;
 	const quorum = action === 'offline-read' ? ' without quorum' : '';
 	return `${node} ${verb} the register of ${key}${quorum} at ${invokedUs} µs`;
 };
@@ -60,8 +66,11 @@ const findStaleReads = (observations: readonly Observation[]): ReadonlyMap<Obser
  * quorum are monotonic only within a run: the mirror reaches the disk up to 2 s late, and the list of names that are
  * newer than the mirror is in memory.
  */
-const groupByRun = (observations: readonly Observation[], restarts: readonly Restart[]): Observation[][] => {
-	const runs = new Map<string, Observation[]>();
+export const groupByRun = <T extends Pick<Observation, 'node' | 'operation'>>(
+	observations: readonly T[],
+	restarts: readonly Restart[],
+): T[][] => {
+	const runs = new Map<string, T[]>();
 	for (const observation of observations) {
 		const {node, operation} = observation;
 		const begun = restarts.filter(restart => restart.node === node && restart.fromUs <= operation.returnedUs);
@@ -74,7 +83,7 @@ const groupByRun = (observations: readonly Observation[], restarts: readonly Res
 };
 
 /** Returns why no read may have returned the value of this write, or undefined if the read is possible. */
-const explainImpossibleRead = (read: Operation, write: Operation | undefined): string | undefined => {
+export const explainImpossibleRead = (read: Operation, write: Operation | undefined): string | undefined => {
 	if (write === undefined) return 'was never written';
 	if (write.result === 'refused') return 'was refused';
 	return read.returnedUs < write.invokedUs ? 'was written only later' : undefined;

@@ -16,6 +16,10 @@ type Kind = (typeof KINDS)[number];
  */
 export const RARE_KINDS: readonly Kind[] = ['own', 'root', 'own', 'root', 'moved'];
 
+/** The top-level directory whose files all nodes replace together, with one number (commits.ts). */
+export const RELEASE = 'release';
+export const RELEASE_KEYS: readonly string[] = ['a', 'b', 'c'].map(name => `${RELEASE}-${name}`);
+
 export const buildKey = (kind: Kind, node: string): string => (kind === 'round' ? node : `${kind}-${node}`);
 
 export const listKeys = (nodes: readonly string[]): string[] =>
@@ -26,7 +30,13 @@ export const findOwner = (key: string): string => key.split('-').at(-1)!;
 
 /** Returns a register's directory, relative to the root. */
 export const findDirectory = (key: string): string => {
-	const directories: Record<string, string> = {status: 'status', own: key, root: '.', moved: 'moved'};
+	const directories: Record<string, string> = {
+		status: 'status',
+		own: key,
+		root: '.',
+		moved: 'moved',
+		[RELEASE]: RELEASE,
+	};
 	return directories[key.split('-')[0]!] ?? 'registers';
 };
 
@@ -36,4 +46,5 @@ export const findStagingDirectory = (key: string): string =>
 
 export const listRegisterDirectories = (nodes: readonly string[]): string[] => [
 	...new Set(listKeys(nodes).map(findDirectory)),
+	RELEASE,
 ];

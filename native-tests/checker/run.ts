@@ -17,7 +17,13 @@ import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/clu
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {createControlFile, readUnderLeases} from './client-control.ts';
-import {computeMirrorPercent, listShortfalls, MIRROR_PERCENT, type RunCoverage} from './coverage.ts';
+import {
+	computeMirrorPercent,
+	countObservedCommits,
+	listShortfalls,
+	MIRROR_PERCENT,
+	type RunCoverage,
+} from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
@@ -136,8 +142,12 @@ class CheckerRun {
 	/** Call while no fault is injected. */
 	async #measureCoverage(): Promise<RunCoverage> {
 		const ledgers = await Promise.all(this.#hosts.map(async host => host.readFile(FILES.writerLedger)));
+		const commitLedgers = await Promise.all(
+			this.#hosts.map(async host => host.readFile(FILES.committerLedger)),
+		);
 		return {
 			acknowledgedWrites: ledgers.flatMap(parseLedger).filter(({result}) => result === 'done').length,
+			commits: countObservedCommits(commitLedgers.flatMap(parseLedger)),
 			readCounts: await this.#countReads(),
 			faults: this.#faults,
 			schedules: this.#schedules,
@@ -184,7 +194,7 @@ class CheckerRun {
 			await this.#runQuietPeriod(this.#schedules === 0);
 			const coverage = await this.#measureCoverage();
 			if (this.#isOverdue || listShortfalls(coverage, this.#options.durationMs).length === 0) return coverage;
-			// The normal workload supplies writes and uncached reads.
+			// The normal workload supplies writes, commits and uncached reads.
 			if (computeMirrorPercent(coverage.readCounts) >= MIRROR_PERCENT) await delay(CYCLE_MS);
 		}
 	}
@@ -193,7 +203,7 @@ class CheckerRun {
 		const nodes = this.#hosts.map(({name}) => name).join();
 		const start = async (mode: string): Promise<HostProcess> =>
 			host.spawn(['node', checkerClientPath, mode, ROOT, host.name, nodes]);
-		this.#clients.set(host.name, await Promise.all([start('write'), start('read')]));
+		this.#clients.set(host.name, await Promise.all([start('write'), start('read'), start('commit')]));
 	}
 
 	async #withFaultsPaused<T>(action: () => Promise<T>): Promise<T> {
@@ -300,7 +310,11 @@ class CheckerRun {
 							throw new Error(`a client on ${host.name} failed:\n${client.output()}`);
 					const changes = parseLedger(await host.readFile(FILES.writerLedger));
 					const reads = parseLedger(await host.readFile(FILES.readerLedger));
-					return [host.name, [...changes, ...reads]] as const;
+					const commits = parseLedger(await host.readFile(FILES.committerLedger));
+					return [
+						host.name,
+						[...changes, ...reads, ...commits].sort((a, b) => a.invokedUs - b.invokedUs),
+					] as const;
 				}),
 			),
 		);

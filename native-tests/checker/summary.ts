@@ -19,6 +19,7 @@ export const formatSummary = ({
 	faults,
 	ineffectiveFaults,
 	acknowledgedWrites,
+	commits,
 	changes,
 	schedules,
 	seededBricks,
@@ -38,7 +39,7 @@ export const formatSummary = ({
 	);
 	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
-		`${operations.length} operations on ${ledgers.size} nodes, ${done} done, ${acknowledgedWrites} of them writes; errors: ${formatCounts(errnos) || 'none'}`,
+		`${operations.length} operations on ${ledgers.size} nodes, ${done} done, ${acknowledgedWrites} of them writes and ${commits} commits of several files; errors: ${formatCounts(errnos) || 'none'}`,
 		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))} (${computeMirrorPercent(readCounts)} % from the mirror); schedules with moved and linked files: ${schedules}`,
 		`${formatCounts(faults)}; attempts without effect: ${ineffectiveFaults}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');

@@ -1,4 +1,5 @@
 /** Checks that the clients' ledgers and the final tree are consistent with a single filesystem. Pure. */
+import {checkCommits} from './commits.ts';
 import {type Action, buildTempName, type Ledgers, isRead, type Operation, type Tree} from './ledger.ts';
 import {checkRegisterReads, type Restart} from './register-reads.ts';
 import {findOwner, listKeys} from './registers.ts';
@@ -137,6 +138,7 @@ export const findViolations = (
 	restarts: readonly Restart[],
 ): readonly string[] => [
 	...checkRegisterReads(ledgers, restarts),
+	...checkCommits(ledgers, tree, restarts),
 	...checkSpuriousEnoent(ledgers, restarts),
 	...checkRegisters(ledgers, tree),
 	...checkStaleNames(ledgers, tree),

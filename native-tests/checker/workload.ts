@@ -3,7 +3,8 @@
  *
  * All nodes follow one cycle. Each cycle begins with a single rename on one node, the first writer, while the other
  * nodes read that register in a burst. Then every node runs one round of changes. For the rest of the cycle, only the
- * first writer replaces its status register periodically, so the mirrors serve the other top-level directories.
+ * first writer replaces its status register periodically, so the mirrors serve the other top-level directories. In
+ * the middle of the cycle, one or two nodes commit several files as one change, while the other nodes read these files.
  */
 
 /** A round on each of four nodes takes up to four seconds on two slow CPUs, including the journals and mirrors. */
@@ -13,9 +14,10 @@ export const CYCLE_MS = 8000;
 export const FILES = {
 	writerLedger: '/srv/writer-ledger',
 	readerLedger: '/srv/reader-ledger',
+	committerLedger: '/srv/committer-ledger',
 	/** The clients exit once this exists. */
 	stop: '/srv/stop-checking',
-	/** While this exists, the writer makes no change, unless it writes continuously. */
+	/** While this exists, no client begins a change, except for a writer that writes continuously. */
 	pauseWriting: '/srv/pause-writing',
 	/** While this exists, the writer does not pause, so its node stays announced. */
 	writeContinuously: '/srv/write-continuously',
