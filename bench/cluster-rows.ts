@@ -13,6 +13,7 @@ import {
 } from '../native-tests/support/clients/workloads.ts';
 import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {type Contender, listPids, type Setup, waitUntilWritable} from './contenders.ts';
+import {createChangedFilesRow, createNewFilesRow} from './deploy-rows.ts';
 import {readCpuMs} from './process-stats.ts';
 
 const LIGHT_READS = 4;
@@ -39,7 +40,7 @@ export interface ClusterRow {
 	 */
 	readonly isConsumption?: boolean;
 	readonly prepare?: (contender: Contender) => Promise<unknown>;
-	readonly sample: (store: Store, contender: Contender) => Promise<Figures>;
+	readonly sample: (store: Store, contender: Contender, round: number) => Promise<Figures>;
 }
 
 const divideRequests = ({requests}: Measurement, by: number): number | undefined =>
@@ -117,6 +118,8 @@ export const listRowGroups = (
 	files: number,
 	manyFiles: number,
 	grepSeconds: number,
+	newFiles: number,
+	treeFiles: number,
 ): ReadonlyArray<readonly [Setup, readonly ClusterRow[]]> => {
 	const grep = `\`grep -r\` of ${files} files`;
 	const readQuietly = async (store: Store): Promise<Figures> =>
@@ -152,6 +155,8 @@ export const listRowGroups = (
 	return [
 		[{files}, rows],
 		[{files: 1, hasOwnDisks: true}, [DISK_ROW]],
+		[{files: 1}, [createNewFilesRow(newFiles)]],
+		[{files: treeFiles, fillsBricks: true}, [createChangedFilesRow(treeFiles)]],
 		[{files: manyFiles, fillsBricks: true}, [createLightRow('light-many', manyFiles), restart]],
 	];
 };

@@ -30,6 +30,8 @@ const {values: options} = parseArgs({
 		rounds: {type: 'string', default: '5'},
 		files: {type: 'string', default: '500'},
 		'many-files': {type: 'string', default: '20000'},
+		'new-files': {type: 'string', default: '400'},
+		'tree-files': {type: 'string', default: '5000'},
 		'grep-seconds': {type: 'string', default: '2'},
 		kinds: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
@@ -39,6 +41,8 @@ const groups = listRowGroups(
 	Number(options.files),
 	Number(options['many-files']),
 	Number(options['grep-seconds']),
+	Number(options['new-files']),
+	Number(options['tree-files']),
 );
 const rowNames = groups.flatMap(([, rows]) => rows.map(({name}) => name));
 const only = options.only?.split(',') ?? rowNames;
@@ -56,6 +60,8 @@ const USAGE = `Usage: npm run bench -- [OPTION]…
   --rounds N        default: 5
   --files N         default: 500
   --many-files N    for light-many and restart (default: 20000)
+  --new-files N     for apply-new (default: 400)
+  --tree-files N    for apply-changed (default: 5000)
   --grep-seconds N  repeat or interrupt grep to take this long; 0 runs it once (default: 2)
   --kinds           print the requests per file by kind
 
@@ -96,7 +102,7 @@ const sampleRow = async (row: ClusterRow, contenders: readonly Contender[]): Pro
 	const samples = contenders.map((): Figures[] => []);
 	const sample = async (contender: Contender, i: number): Promise<void> => {
 		try {
-			const figures = await row.sample(stores[i]!, contender);
+			const figures = await row.sample(stores[i]!, contender, samples[i]!.length);
 			samples[i]!.push(figures);
 			log(`${row.name}, ${columns[i]!}: ${JSON.stringify(figures.values).replaceAll(/(\.\d)\d+/g, '$1')}`);
 		} catch (error) {

@@ -37,6 +37,8 @@ export interface Setup {
 
 export interface Contender {
 	readonly lab: Lab;
+	/** The command line that starts the build's hfs_config. */
+	readonly hfsConfig?: readonly string[];
 	/** Returns the store on the hosts that are running now. */
 	open(): Promise<Store>;
 	/** Waits until the first host reads from its mirror. Rejects at the deadline. */
@@ -52,7 +54,8 @@ export type StartContender = (setup: Setup, labs: Lab[]) => Promise<Contender>;
 
 const listRunning = ({hosts}: Lab): Host[] => hosts.filter(host => host.isOn());
 
-const time = async (action: () => Promise<unknown>): Promise<number> => {
+/** Returns the duration of an action in milliseconds. */
+export const time = async (action: () => Promise<unknown>): Promise<number> => {
 	const startMs = performance.now();
 	await action();
 	return performance.now() - startMs;
@@ -120,6 +123,7 @@ export const startHekafs = async (build: string, setup: Setup, labs: Lab[]): Pro
 			target: ROOT,
 			takeRequests: await startRequestCounter(listRunning(lab)),
 		}),
+		hfsConfig: ['node', `${build}/dist/bin/hfs-config.js`],
 		waitForMirror: async deadlineMs =>
 			waitForMirrorRead(first, (await fetchReadCounts(first)).mirror, deadlineMs),
 		async restart() {

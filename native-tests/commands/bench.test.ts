@@ -7,12 +7,20 @@ import {bySize} from '../support/size.ts';
 const PROGRAM = fileURLToPath(new URL('../../bench/run.js', import.meta.url));
 
 // etcd is omitted, because installing its package starts a service.
-nativeTest([...LAB, 'gluster'], 'the benchmark compares this build with a bare mount', async t => {
+nativeTest([...LAB, 'gluster', 'rsync'], 'the benchmark compares this build with a bare mount', async t => {
 	const selection = bySize({
 		small: ['--columns=this,bare', '--only=quiet,create'],
 		full: ['--columns=this,baseline,bare'],
 	});
-	const args = [...selection, '--files=10', '--many-files=200', '--rounds=1', '--kinds'];
+	const args = [
+		...selection,
+		'--files=10',
+		'--many-files=200',
+		'--new-files=10',
+		'--tree-files=20',
+		'--rounds=1',
+		'--kinds',
+	];
 	const {code, stdout, stderr} = await run(process.execPath, [PROGRAM, ...args], 900_000);
 	t.is(code, 0, stderr);
 	for (const unit of ['ms', 'requests'])

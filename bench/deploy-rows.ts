@@ -1,0 +1,116 @@
+/** The rows that compare `hfs_config apply` and `restore` with `cp` and `rsync`. */
+import {randomBytes} from 'node:crypto';
+import {mkdirSync, writeFileSync} from 'node:fs';
+import {join} from 'node:path';
+import {waitFor} from '../native-tests/support/wait-for.ts';
+import {type ClusterRow, type Figures} from './cluster-rows.ts';
+import {type Contender, time} from './contenders.ts';
+import {rotate} from './row.ts';
+
+const CHANGED_FILES = 10;
+/** The layout of fill-brick.py. */
+const FILES_PER_DIRECTORY = 100;
+const FILE_BYTES = 1024;
+const MIRROR = '/var/lib/hekafs/copy/tree';
+const LIMIT = {timeoutMs: 600_000} as const;
+
+/** Returns a local directory that all hosts and this process can access. */
+const findSource = ({lab}: Contender, name: string): string => join(lab.host(1).directory, 'srv', name);
+
+/** Writes random content to `count` files, spread evenly over a tree of `total` files. */
+const writeFiles = (source: string, count: number, total: number): void => {
+	for (let i = 0; i < count; i++) {
+		const n = Math.floor((i * total) / count);
+		const directory = join(source, String(Math.floor(n / FILES_PER_DIRECTORY)));
+		mkdirSync(directory, {recursive: true});
+		writeFileSync(
+			join(directory, String(n % FILES_PER_DIRECTORY)),
+			randomBytes(FILE_BYTES / 2).toString('hex'),
+		);
+	}
+};
+
+/** Waits until a check of the mirror succeeds on all hosts, so that a sample does not pay for the previous one. */
+const waitForMirrors = async ({lab, waitForMirror}: Contender, check: readonly string[]): Promise<void> => {
+	if (waitForMirror === undefined) return;
+	for (const host of lab.hosts)
+		await waitFor(async () => (await host.exec(check)).exitCode === 0, {
+			what: `the mirror of ${host.name} is current`,
+			deadlineMs: LIMIT.timeoutMs,
+			intervalMs: 500,
+		});
+	await waitForMirror(LIMIT.timeoutMs);
+};
+
+/** Returns the command line of a subcommand of hfs_config, or undefined if the contender lacks it. */
+const findCommand = async (
+	{lab, hfsConfig}: Contender,
+	verb: string,
+	...args: string[]
+): Promise<string[] | undefined> =>
+	hfsConfig !== undefined && (await lab.host(1).run([...hfsConfig, '--help'])).includes(`\n  ${verb} `)
+		? [...hfsConfig, verb, ...args, '--yes']
+		: undefined;
+
+/**
+ * Times commands that copy the source `name` to the top-level directory of that name. They take turns in going first.
+ * @param prepare Runs before each command.
+ */
+const timeCommands = async (
+	contender: Contender,
+	name: string,
+	round: number,
+	commands: Readonly<Record<string, readonly string[] | undefined>>,
+	prepare: () => unknown,
+): Promise<Figures> => {
+	const times = new Map<string, number>();
+	for (const [title, argv] of rotate(
+		Object.entries(commands).filter(([, each]) => each !== undefined),
+		round,
+	)) {
+		await prepare();
+		times.set(title, await time(async () => contender.lab.host(1).run(argv!, LIMIT)));
+		await waitForMirrors(contender, ['diff', '-rq', findSource(contender, name), `${MIRROR}/${name}`]);
+	}
+	return {
+		values: Object.fromEntries(Object.keys(commands).map(title => [`ms of \`${title}\``, times.get(title)])),
+	};
+};
+
+/** Returns the row that creates a directory. Each command gets new content, which the history does not have yet. */
+export const createNewFilesRow = (files: number): ClusterRow => ({
+	name: 'apply-new',
+	title: `${files.toLocaleString('en')} new files`,
+	async sample({target}, contender, round) {
+		const [source, destination, archive] = [findSource(contender, 'new'), `${target}/new`, '/srv/new.tar'];
+		const isBareMount = contender.hfsConfig === undefined && target.startsWith('/');
+		const commands = {
+			apply: await findCommand(contender, 'apply', source, destination),
+			restore: await findCommand(contender, 'restore', archive),
+			'cp -a': isBareMount ? ['cp', '-a', source, destination] : undefined,
+		};
+		return timeCommands(contender, 'new', round, commands, async () => {
+			writeFiles(source, files, files);
+			await contender.lab
+				.host(1)
+				.shell('rm -rf "$1" && tar -cf "$2" -C /srv ./new', [destination, archive], LIMIT);
+			await waitForMirrors(contender, ['test', '!', '-e', `${MIRROR}/new`]);
+		});
+	},
+});
+
+/** Returns the row that changes a few files of the setup's tree, without changing their sizes. */
+export const createChangedFilesRow = (files: number): ClusterRow => ({
+	name: 'apply-changed',
+	title: `${Math.min(CHANGED_FILES, files)} changed files of ${files.toLocaleString('en')}`,
+	prepare: async ({lab, hfsConfig}) =>
+		hfsConfig && lab.host(1).run(['cp', '-r', `${MIRROR}/tree`, '/srv'], LIMIT),
+	async sample({target}, contender, round) {
+		const paths = [`${findSource(contender, 'tree')}/`, `${target}/tree`] as const;
+		const commands = {
+			apply: await findCommand(contender, 'apply', ...paths),
+			'rsync -rc': contender.hfsConfig && ['rsync', '-rc', ...paths],
+		};
+		return timeCommands(contender, 'tree', round, commands, () => writeFiles(paths[0], CHANGED_FILES, files));
+	},
+});
