@@ -1,14 +1,14 @@
 #!/bin/bash
 # smoke-ansible.sh DEB: creates a cluster of three hosts with the playbook in examples/ansible, then reruns it,
-# retires a server, removes and rejoins a host, rotates the keys and upgrades. The hosts boot systemd on an overlay of
-# this machine's root, and Ansible reaches them with nsenter instead of ssh.
+# deploys a directory, retires a server, removes and rejoins a host, rotates the keys and upgrades. The hosts boot
+# systemd on an overlay of this machine's root, and Ansible reaches them with nsenter instead of ssh.
 set -eu
 here=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")" && pwd)
 
-play() { # play WHAT DEB INVENTORY [PLAYBOOK]: the playbook must succeed; its output is in $work/played
-	ANSIBLE_NOCOLOR=1 ANSIBLE_HOST_KEY_CHECKING=False ANSIBLE_LOCAL_TEMP=$work/ansible ANSIBLE_SSH_TRANSFER_METHOD=piped \
+play() { # play WHAT DEB INVENTORY [PLAYBOOK [OPTION]…]: the playbook must succeed; its output is in $work/played
+	PYTHONDONTWRITEBYTECODE=1 ANSIBLE_NOCOLOR=1 ANSIBLE_HOST_KEY_CHECKING=False ANSIBLE_LOCAL_TEMP=$work/ansible ANSIBLE_SSH_TRANSFER_METHOD=piped \
 		timeout --kill-after=10 1200 ansible-playbook -v -i "$work/$3" -e "hekafs_deb=$work/debs/$2" -e "ansible_ssh_executable=$work/enter" \
-		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/${4:-hekafs.yml}" >"$work/played" 2>&1 </dev/null || {
+		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/${4:-hekafs.yml}" "${@:5}" >"$work/played" 2>&1 </dev/null || {
 		echo "✘ $1" && cat "$work/played"
 		exit 1
 	}
@@ -18,6 +18,14 @@ play() { # play WHAT DEB INVENTORY [PLAYBOOK]: the playbook must succeed; its ou
 unchanged() { # unchanged WHAT: the last run of the playbook must have changed nothing
 	if grep -E 'changed=[1-9]' "$work/played"; then echo "✘ $1" && cat "$work/played" && exit 1; fi
 	echo "✔ $1"
+}
+printed() { # printed WHAT COUNT PATTERN: that many lines of the last run's output must match
+	if [ "$(grep -cE -- "$3" "$work/played")" != "$2" ]; then echo "✘ $1" && cat "$work/played" && exit 1; fi
+	echo "✔ $1"
+}
+deploy() { # deploy WHAT [OPTION]…: deploys $work/proxy
+	play "$1" first.deb three deploy.yml -e "hekafs_deploy_src=$work/proxy hekafs_deploy_dest=/etc/hekafs/proxy" \
+		-e 'hekafs_deploy_delete=true hekafs_deploy_wait=true hekafs_deploy_message="new routes"' "${@:2}"
 }
 on() { "$work/enter" "$@"; }
 must() { # must WHAT HOST SHELL_TEXT
@@ -94,6 +102,20 @@ must "h1 writes" h1 'echo kept >/etc/hekafs/file'
 must "h3 reads it" h3 'grep kept /etc/hekafs/file'
 play "the playbook runs again" first.deb three
 unchanged "nothing is changed the second time"
+mkdir "$work/proxy"
+echo new-route >"$work/proxy/routes"
+echo new-secret >"$work/proxy/key"
+must "an old release exists" h1 'mkdir -m 755 /etc/hekafs/proxy && cd /etc/hekafs/proxy && echo old | tee routes key extra && chmod 644 routes && chmod 600 key'
+deploy "a deployment is previewed" --check --diff
+printed "one host predicts a change" 1 'changed=1'
+printed "the diff shows the public file" 1 '^[+]new-route'
+printed "the diff omits the private file" 0 'new-secret'
+must "check mode changes nothing" h2 'grep old /etc/hekafs/proxy/routes'
+deploy "the directory is deployed" --diff
+printed "one host reports a change" 1 'changed=1'
+must "h2 has the new release and its message" h2 'cd /etc/hekafs/proxy && grep new routes && grep new key && [ ! -e extra ] && hfs_config log | grep "new routes"'
+deploy "the deployment runs again"
+unchanged "nothing is deployed twice"
 play "h3 is retired" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'
 play "h3 is removed" first.deb removed

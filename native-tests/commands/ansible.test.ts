@@ -11,7 +11,7 @@ const script = (name: string): string => path.join(repositoryPath, 'scripts', na
 
 soakTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'systemd', 'ansible'],
-	'the playbook creates a cluster, is idempotent, rejoins a removed server, rotates keys and upgrades',
+	'the playbook creates a cluster, is idempotent, deploys a directory, rejoins a removed server, rotates keys and upgrades',
 	async t => {
 		const built = await runCommand([], [script('package.sh')], {
 			timeoutMs: BUILD_LIMIT_MS,

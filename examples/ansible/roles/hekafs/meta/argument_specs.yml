@@ -15,3 +15,32 @@ argument_specs:
       hekafs_healthy_within:
         type: int
         description: Seconds to wait for a host to become healthy before the run fails.
+  deploy:
+    short_description: Makes a directory of the config filesystem match a directory on the control node, as one change
+    options:
+      hekafs_deploy_src:
+        type: path
+        required: true
+        description: The directory on the control node.
+      hekafs_deploy_dest:
+        type: str
+        required: true
+        description: The directory in the config filesystem, such as /etc/hekafs/proxy.
+      hekafs_deploy_delete:
+        type: bool
+        description: Also remove files that are not in the source.
+      hekafs_deploy_perms:
+        type: bool
+        description: Take the modes from the source, also for existing files.
+      hekafs_deploy_wait:
+        type: bool
+        description: Wait for the hooks on all nodes, and fail if one fails.
+      hekafs_deploy_timeout:
+        type: str
+        description: How long to wait for the hooks, such as 5m. The default is 90s.
+      hekafs_deploy_rollback_on_failure:
+        type: bool
+        description: Wait for the hooks, and undo the change if one fails.
+      hekafs_deploy_message:
+        type: str
+        description: The description of the change in hfs_config log.
