@@ -104,7 +104,9 @@ nativeTest(NEEDS, 'a bad archive or a full disk changes nothing, and no symlink 
 	await using daemon = new LocalDaemon();
 	t.is((await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=4g', 'none', daemon.backing])).exitCode, 0);
 	await using _disk = {
-		[Symbol.asyncDispose]: async () => void (await daemon.exec(['umount', '-l', daemon.backing])),
+		[Symbol.asyncDispose]: async () => {
+			await daemon.exec(['umount', '-l', daemon.backing]);
+		},
 	};
 	const {sh} = await start(t, daemon);
 	await sh(`mkdir outside mnt/p src/d; echo theirs >outside/f; ln -s "$PWD/outside" mnt/p/d; ln -s "$PWD/outside/f" mnt/p/f

@@ -34,8 +34,7 @@ export const holdsInitialTreeOnly = async (
 		for (const entry of tree) {
 			if (entry.kind === 'dir') {
 				for (const name of await list(entry.path)) if (!paths.has(`${entry.path}/${name}`)) return false;
-			} else if (entry.kind === 'file' && ((await read(entry.path)) ?? entry.content) !== entry.content)
-				return false;
+			} else if (((await read(entry.path)) ?? entry.content) !== entry.content) return false;
 		}
 		return true;
 	} catch (error) {

@@ -23,6 +23,7 @@ const ARCHIVED = [
 	'journal.json',
 	'quarantine',
 	'copy',
+	'copy.pending',
 ];
 
 /**

@@ -193,13 +193,10 @@ export const stageEntries = async (
 	);
 	const directories = kinds.get('directory') ?? [];
 	for (const level of groupBy(directories, ({path}) => splitNames(places.get(path)!).length).values())
-		await stageEach(
-			level,
-			async ({path}, directory, name) =>
-				void (await succeedsUnless(
-					['EEXIST'],
-					fs.mkdir(buildFdPath(directory, name), wanted.get(path)!.mode & 0o777),
-				)),
+		await stageEach(level, async ({path}, directory, name) =>
+			succeedsUnless(['EEXIST'], fs.mkdir(buildFdPath(directory, name), wanted.get(path)!.mode & 0o777)).then(
+				() => undefined,
+			),
 		);
 	await stageEach(kinds.get('file') ?? [], async ({path}, directory, name) =>
 		stageFile(fullPath(source, path), directory, name, wanted.get(path)!, times !== 'none'),

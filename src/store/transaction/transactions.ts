@@ -138,7 +138,7 @@ export class Transactions {
 				});
 			},
 		);
-		if (manifest === undefined) return discard().then(() => ({conflicts}));
+		if (manifest === undefined) return await discard().then(() => ({conflicts}));
 		let decision: TransactionDecision | null = null;
 		try {
 			decision = await transaction.decide(manifest);
