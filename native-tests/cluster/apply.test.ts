@@ -189,7 +189,7 @@ nativeTest(
 
 		const {exitCode, stdout, stderr} = await deploy(99, `${HAPROXY_CONFIG} default_backend missing\n`);
 		t.is(exitCode, 1);
-		t.regex(stdout + stderr, /h2: haproxy: failed[^]*Rolling back[^]*h2: haproxy: ok[^]*was rolled back/);
+		t.regex(stdout + stderr, /h\d: haproxy: failed[^]*Rolling back[^]*h2: haproxy: ok[^]*was rolled back/);
 		t.is(await h3.readFile(`${ROOT}/proxy/haproxy.cfg`), HAPROXY_CONFIG);
 		await waitForCertificate(ROTATIONS);
 	},

@@ -43,10 +43,14 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 		'--delete              #': '--delete --yes #',
 	});
 	t.regex(await runDocumentSection(t, h1, OPERATING, 'Repair by hand'), /markers/);
-	await bash(t, h1, 'git init -q /srv/site && cd /srv/site && mkdir proxy && echo 1 >proxy/a.cfg && git add . && git -c user.name=a -c user.email=a@example.com commit -qm first');
-const inCheckout = {...h1, bash: async (line: string) => h1.bash(`cd /srv/site\n${line}`)};
-t.regex(await runDocumentSection(t, inCheckout, OPERATING, 'Deploying from git'), /apply proxy .* first$/m);
-const listTree = 'cd /etc/hekafs && find . -path ./.hekafs -prune -o -printf "%p %y %m %U\\n" | sort';
+	await bash(
+		t,
+		h1,
+		'git init -q /srv/site && cd /srv/site && mkdir proxy && echo 1 >proxy/a.cfg && git add . && git -c user.name=a -c user.email=a@example.com commit -qm first',
+	);
+	const inCheckout = {...h1, bash: async (line: string) => h1.bash(`cd /srv/site\n${line}`)};
+	t.regex(await runDocumentSection(t, inCheckout, OPERATING, 'Deploying from git'), /apply proxy .* first$/m);
+	const listTree = 'cd /etc/hekafs && find . -path ./.hekafs -prune -o -printf "%p %y %m %U\\n" | sort';
 	const [tree, at] = [await bash(t, h1, listTree), new Date().toISOString()];
 	await bash(t, h1, 'rm -r /etc/hekafs/tenants');
 	await runDocumentSection(t, h1, OPERATING, 'Undoing changes', {

@@ -82,8 +82,8 @@ nativeTest(
 		const ODD = String.raw`"$(printf 'odd\n\205\377')"`;
 		await sh(`cd src; mkdir d; echo one | tee a d/f >${ODD}; ln -s a link; cp -a . ../first
 		git init -q; git add .; git -c user.name=t -c user.email=t@example.org commit -qm first`);
-		const first = await json('git -C src archive HEAD | hfs apply - deep/p --yes');
-		await sh('diff -r --no-dereference first mnt/deep/p');
+		const first = await json('umask 077; git -C src archive HEAD | hfs apply - deep/p --yes');
+		t.is(await sh('diff -r --no-dereference first mnt/deep/p; stat -c %a mnt/deep/p'), '755\n');
 		await sh(`cd src; rm -r d; echo two | tee a b d >${ODD}; tar -czf ../second.tgz .`);
 		const output = await sh('SUDO_USER=alice hfs apply second.tgz deep/p --yes --delete -m "second release"');
 		t.regex(output, /^-one\n\+two$/m);
@@ -116,6 +116,7 @@ nativeTest(NEEDS, 'a bad archive or a full disk changes nothing, and no symlink 
 	for (const [command, exitCode, message] of [
 		['head -c 3000 all.tar | hfs apply - p', 10, /standard input.*damaged/],
 		['tar -C src -Pc --transform s,^,../, f | hfs apply - p', 6, /outside.*\.\.\/f/],
+		['mkdir empty; hfs apply empty p --delete', 6, /source is empty/],
 		['hfs apply src p/d', 6, /p\/d is not a directory/],
 		['hfs apply src p/d/below', 6, /p\/d is not a directory/],
 		['hfs apply src p', 7, /Nothing was changed\. Free some space/],
@@ -198,6 +199,15 @@ nativeTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in
 		rollback: {hooks: [{result: 'ok'}]},
 	});
 	t.is(await sh('cat mnt/p/action'), 'true\n');
+	// The history cannot restore a file of this size, and the reader of the output ends early.
+	await sh('mkdir -m 700 mnt/p/d; head -c 20M /dev/zero >mnt/p/d/large; ln -s d mnt/p/link; touch src/d');
+	const before = await sh(LIST_TREE);
+	await sh(`${apply('false')} --delete --rollback-on-failure | sed /Committed/q; rm src/d`);
+	t.is(await sh(LIST_TREE), before);
+	t.regex(await sh('hfs log -n 1'), /rollback of/);
+	await sh(
+		`echo 1 >src/new; ${apply('true')} --dry-run; echo apply | script -qec 'tar -cC src . | hfs apply - p --wait' /dev/null; test -e mnt/p/new`,
+	);
 	t.regex(await sh(`${apply('sleep 600')} --wait --timeout 1s`, 1), /no result in time\n.*stays in place/);
 	t.is(await sh('cat mnt/p/action'), 'sleep 600\n');
 });
@@ -224,6 +234,8 @@ nativeTest(NEEDS, 'edit preserves the work after a rejection and a conflict', as
 		await edit('y', 0, 'sed -i s/2/mine/ $1; sed -i s/5/theirs/ mnt/a', 'true'),
 		/a changed since[^]*Merge/,
 	);
+	t.regex(await edit('y', 6, 'echo mine >$2; echo theirs >mnt/new/b', 'true'), /still has conflict markers/);
+	await sh('rm -r hekafs-edit-*; echo b >mnt/new/b');
 	const declined = await edit('n', 6, 'echo typo >$1');
 	t.is(await sh('cat mnt/a mnt/new/b; stat -c %a mnt/a'), 'fixed\nmine\n3\n4\ntheirs\nb\n640\n');
 	t.is(

@@ -47,7 +47,8 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const)
 		if (interrupted.signal.aborted) process.exit(EXIT.failure);
 		interrupted.abort(
 			new HekafsError('HEKAFS_INTERNAL', `interrupted by ${signal}`, {
-				remedy: 'hekafsd completes or rolls back any operation it has started. See `hfs_config status`.',
+				remedy:
+					'hekafsd completes or rolls back any operation it has started. See `hfs_config status`, and `hfs_config log` for changes of files.',
 			}),
 		);
 	});

@@ -3,7 +3,9 @@
  * on a terminal.
  */
 import {once} from 'node:events';
+import {openSync} from 'node:fs';
 import {createInterface} from 'node:readline/promises';
+import {ReadStream} from 'node:tty';
 import {SingleBar} from 'cli-progress';
 
 /** A command's output streams and prompt. */
@@ -26,8 +28,10 @@ export interface Terminal {
 }
 
 const ask = async (question: string, signal: AbortSignal): Promise<string | undefined> => {
-	if (!process.stdin.isTTY || !process.stderr.isTTY) return undefined;
-	const lines = createInterface({input: process.stdin, output: process.stderr});
+	if (!process.stderr.isTTY || !(process.stdin.isTTY || process.stdin.readableEnded)) return undefined;
+	// A command that has read an archive from standard input asks on the terminal of standard error.
+	const input = process.stdin.isTTY ? process.stdin : new ReadStream(openSync('/dev/stderr', 'r'));
+	const lines = createInterface({input, output: process.stderr});
 	try {
 		// Node rejects `question` after Ctrl-D, but never settles it if the input ends in another way.
 		const ended = once(lines, 'close').then(() => '');
@@ -37,6 +41,7 @@ const ask = async (question: string, signal: AbortSignal): Promise<string | unde
 		return '';
 	} finally {
 		lines.close();
+		if (input !== process.stdin) input.destroy();
 	}
 };
 
@@ -204,5 +209,18 @@ export const limitProgress = (
 			nextMs = performance.now() + PROGRESS_INTERVAL_MS;
 		}
 		display.step(text, done, total);
+	};
+};
+
+/** Replaces the handlers of a signal or an error with one that does nothing, until disposal. */
+export const ignoreEvent = (emitter: NodeJS.EventEmitter, event: string): Disposable => {
+	const [handlers, ignore] = [emitter.listeners(event) as Array<() => void>, (): void => undefined];
+	emitter.on(event, ignore);
+	for (const handler of handlers) emitter.off(event, handler);
+	return {
+		[Symbol.dispose]() {
+			for (const handler of handlers) emitter.on(event, handler);
+			emitter.off(event, ignore);
+		},
 	};
 };

@@ -440,8 +440,12 @@ export class Plugins implements Validation {
 	}
 
 	/** Returns the results of the hooks that a transaction has triggered so far. */
-	getHookResults(id: string): CommitHookResults {
-		return this.#hooks.commits.get(id) ?? {isComplete: !this.hasHooks, results: []};
+	getHookResults(id: string): CommitHookResults & {readonly warning: string | undefined} {
+		const [first] = this.#hooks.problems;
+		return {
+			...(this.#hooks.commits.get(id) ?? {isComplete: !this.hasHooks, results: []}),
+			warning: first && `${first.name}: ${first.problem}`,
+		};
 	}
 
 	#recordInJournal(write: RejectedWrite): void {

@@ -1,6 +1,7 @@
 /** Gathers the results of a transaction's hooks from all nodes, for `hfs_config apply --wait`. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
+import {describeCauses} from '../system/errors.ts';
 import {pollUntil} from '../system/util/wait.ts';
 import {PeerClient} from './api/peer-client.ts';
 import {type Service} from './api/routes.ts';
@@ -9,12 +10,18 @@ import {Plugins} from './daemon-plugins.ts';
 const POLL_MS = 200;
 const REQUEST_TIMEOUT_MS = 3000;
 
+const OLD_VERSION_REPLY = {
+	isComplete: true,
+	results: [],
+	warning: 'its version does not report the results of hooks',
+} as const;
+
 /** The result of one hook on one node, or of the whole node if `hook` is null. */
 export interface HookReport {
 	readonly node: string;
 	readonly hook: string | null;
 	/** `none`: no hook matches. `down`: the node was already down before the wait, and still is. */
-	readonly result: 'ok' | 'failed' | 'none' | 'down' | 'timeout';
+	readonly result: 'ok' | 'failed' | 'none' | 'down' | 'unknown' | 'timeout';
 	readonly problem: string | null;
 }
 
@@ -26,7 +33,8 @@ export const createHookReporter = (
 	plugins: Pick<Plugins, 'getHookResults'>,
 ): Service<'deployments'> => ({
 	getHookResults: ({id}) => plugins.getHookResults(id),
-	async awaitHooks({id, timeoutMs}, {line, signal}) {
+	async awaitHooks({id, timeoutMs, failsFast}, {line, signal}) {
+		let isCancelled = false;
 		const follow = async ({uuid: node, answers}: Pick<Member, 'uuid' | 'answers'>): Promise<void> => {
 			const send = (
 				result: HookReport['result'],
@@ -40,15 +48,20 @@ export const createHookReporter = (
 						? plugins.getHookResults(id)
 						: await client
 								.sendOnce(node, '/v1/peer/hook-results', {id}, REQUEST_TIMEOUT_MS)
-								.catch(() => undefined);
+								.catch((error: unknown) =>
+									/path not found/.test(describeCauses(error)) ? OLD_VERSION_REPLY : undefined,
+								);
 				isDown &&= reply === undefined;
 				for (const {hook, problem} of reply?.results.slice(sent) ?? [])
 					send(problem === null ? 'ok' : 'failed', hook, problem);
 				sent = Math.max(sent, reply?.results.length ?? 0);
-				return reply?.isComplete === true || isDown || signal.aborted;
+				if (reply?.isComplete === true && reply.warning !== undefined) send('unknown', null, reply.warning);
+				else if (sent === 0 && (reply?.isComplete ?? isDown)) send(isDown ? 'down' : 'none');
+				isCancelled ||=
+					signal.aborted || (failsFast && reply?.results.some(({problem}) => problem !== null) === true);
+				return reply?.isComplete === true || isDown || isCancelled;
 			};
 			if (!(await pollUntil(poll, {intervalMs: POLL_MS, timeoutMs}))) send('timeout');
-			else if (sent === 0) send(isDown ? 'down' : 'none');
 		};
 		await Promise.all([{uuid: self}, ...listMembers().filter(({joined}) => joined !== false)].map(follow));
 		return {text: ''};

@@ -114,7 +114,7 @@ const assignAccess = (
 		const base =
 			existing?.kind === entry.kind ? existing : {uid: 0, gid: inherits ? parent!.gid : 0, mode: newMode};
 		// An archive has no attributes for its top directory, and those of a checkout are accidental.
-		const isBelow = path !== top && isWithin(path, top);
+		const isBelow = isWithin(path, top) && (path !== top || existing === undefined);
 		const {uid, gid} = owner === true && isBelow ? entry : base;
 		proposed.set(path, {...entry, uid, gid, mode: (perms === true && isBelow ? entry : base).mode});
 	}

@@ -106,6 +106,10 @@ const apply = async (
 	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
 	using extracted = isDirectory ? undefined : await extractSource(source, signal);
 	const local = await scanSource(extracted?.tree ?? source, top, signal);
+	if (flags.delete === true && local.entries.size === 1)
+		throw new HekafsError('HEKAFS_REFUSED', 'the source is empty, so --delete would remove everything', {
+			remedy: 'Nothing was changed. Check the source, or use rm -r.',
+		});
 	const current = await scanTarget(root, top, signal);
 	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
 	const stamps = [...current].flatMap(([path, entry]) =>
@@ -170,7 +174,7 @@ Examples: review and deploy a checkout; deploy a commit unattended
 export const registerUndo: RegisterCommand = (program, context) => {
 	addReviewOptions(program.command('undo'))
 		.description('Revert the files of one apply, edit or restore, unless they have changed since')
-		.argument('<id>', 'as printed by that command, and by `log`')
+		.argument('<id>', 'as printed by apply, edit and log')
 		.addHelpText('after', '\nExample: revert a deployment\n  hfs_config undo 5b1c07e2d94a --wait')
 		.action(
 			context.wrapAction(async (id: string, flags: ReviewFlags) => {

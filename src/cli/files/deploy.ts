@@ -3,15 +3,17 @@ import {type Command} from 'commander';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type HookReport} from '../../cluster/hook-reports.ts';
 import {type StatusReport} from '../../membership/report.ts';
+import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
-import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
+import {EXIT, type ExitCode, HekafsError, describeCauses} from '../../system/errors.ts';
 import {type CommandContext, runOperation} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {formatCount} from '../format.ts';
+import {ignoreEvent} from '../terminal.ts';
 import {type Proposal, commitProposal} from './commit.ts';
 import {actionToJson} from './past-plan.ts';
 import {parseDuration} from './past-time.ts';
-import {planUndo} from './undo-plan.ts';
+import {prepareRollback} from './undo-plan.ts';
 
 export interface DeployFlags {
 	readonly message?: string;
@@ -27,6 +29,8 @@ export interface Deployment {
 	readonly id: string | null;
 	readonly hooks: readonly HookReport[];
 	readonly rollback: Deployment | null;
+	/** Why the wait or the rollback could not be completed. */
+	readonly problem?: string;
 }
 
 export const NO_DEPLOYMENT: Deployment = {id: null, hooks: [], rollback: null};
@@ -60,15 +64,16 @@ const RESULT_TEXTS: Readonly<Record<HookReport['result'], string>> = {
 	failed: 'failed',
 	none: 'no hook matches',
 	down: 'down; its hooks run when it returns',
+	unknown: 'unknown',
 	timeout: 'no result in time',
 };
 
-const hasFailed = ({hooks}: Pick<Deployment, 'hooks'>): boolean =>
-	hooks.some(({result}) => result === 'failed' || result === 'timeout');
+const hasFailed = ({hooks, problem}: Pick<Deployment, 'hooks' | 'problem'>): boolean =>
+	problem !== undefined || hooks.some(({result}) => result === 'failed' || result === 'timeout');
 
 /**
  * Commits a proposal, and handles `--wait` and `--rollback-on-failure`.
- * @throws HekafsError as `commitProposal`; HEKAFS_PROGRAM_FAILED if a later step fails, so that the change stays.
+ * @throws HekafsError as `commitProposal` and `prepareRollback`.
  */
 export const deploy = async (
 	context: CommandContext,
@@ -77,6 +82,7 @@ export const deploy = async (
 	verb: string,
 	flags: DeployFlags,
 ): Promise<Deployment> => {
+	if (proposal.changes.length === 0) return NO_DEPLOYMENT;
 	const {message, rollbackOnFailure = false, wait = rollbackOnFailure, timeout = DEFAULT_TIMEOUT_MS} = flags;
 	const unsaved = proposal.changes.find(
 		({path}) =>
@@ -86,10 +92,14 @@ export const deploy = async (
 	const obstacle =
 		unsaved &&
 		`the change cannot be undone, because ${displayPath(unsaved.path)} is larger than --history-file-limit`;
-	if (obstacle !== undefined && rollbackOnFailure)
-		throw new HekafsError('HEKAFS_REFUSED', obstacle, {
-			remedy: 'Nothing was changed. Take a backup, and use --wait instead.',
-		});
+	using saved = new UnpackDirectory();
+	const planRollback = rollbackOnFailure
+		? prepareRollback(context, report.mountpoint, proposal, saved)
+		: undefined;
+	// A closed pipe or a lost SSH connection must not cancel the rollback.
+	using _hangups = ignoreEvent(process, 'SIGHUP');
+	using _output = ignoreEvent(process.stdout, 'error');
+	using _errors = ignoreEvent(process.stderr, 'error');
 	const {id, changes} = (await commitProposal(context, proposal, verb, message)).note!;
 	printText(
 		context,
@@ -99,30 +109,31 @@ export const deploy = async (
 	const nameNode = createNodeNamer(report);
 	try {
 		if (wait)
-			await runOperation(context, '/v1/hook-results', {id, timeoutMs: timeout}, line => {
-				// Cast: only root can serve this socket.
-				const each = JSON.parse(line) as HookReport;
-				hooks.push({...each, node: nameNode(each.node)});
-				printText(
-					context,
-					`${[nameNode(each.node), each.hook, RESULT_TEXTS[each.result], each.problem].filter(Boolean).join(': ')}\n`,
-				);
-			});
-		if (!rollbackOnFailure || !hasFailed({hooks})) return {id, hooks, rollback: null};
+			await runOperation(
+				context,
+				'/v1/hook-results',
+				{id, timeoutMs: timeout, failsFast: rollbackOnFailure},
+				line => {
+					// Cast: only root can serve this socket.
+					const each = JSON.parse(line) as HookReport;
+					hooks.push({...each, node: nameNode(each.node)});
+					printText(
+						context,
+						`${[nameNode(each.node), each.hook, RESULT_TEXTS[each.result], each.problem].filter(Boolean).join(': ')}\n`,
+					);
+				},
+			);
+		if (planRollback === undefined || !hasFailed({hooks})) return {id, hooks, rollback: null};
 		printText(context, 'Rolling back.\n');
 		// The previous state was in use, so a validator must not prevent the return to it.
-		using undo = await planUndo(context, report, id);
+		const undo = await planRollback(id);
 		return {
 			id,
 			hooks,
 			rollback: await deploy(context, report, undo, 'undo', {message: `rollback of ${id}`, wait, timeout}),
 		};
-	} catch (cause) {
-		throw new HekafsError(
-			'HEKAFS_PROGRAM_FAILED',
-			`the change ${id} is committed, but the wait for its hooks or its rollback has failed`,
-			{cause, remedy: `Check hfs_config log. To undo the change, run: hfs_config undo ${id}`},
-		);
+	} catch (error) {
+		return {id, hooks, rollback: null, problem: describeCauses(error)};
 	}
 };
 
@@ -136,8 +147,11 @@ export const reportDeployment = (
 	if (context.json())
 		context.terminal.out(toJsonText({changes: changes.map(actionToJson), ...more, ...deployment}));
 	if (!hasFailed(deployment)) return EXIT.ok;
-	context.terminal.err(
-		`hfs_config: not all hooks have succeeded; the change ${deployment.rollback === null ? 'stays in place' : 'was rolled back'}\n`,
-	);
+	const {rollback, problem = 'not all hooks have succeeded'} = deployment;
+	const outcome =
+		rollback === null
+			? 'stays in place'
+			: `was rolled back${hasFailed(rollback) ? ', but its hooks have not all succeeded either' : ''}`;
+	context.terminal.err(`hfs_config: ${problem}; the change ${outcome}\n`);
 	return EXIT.failure;
 };

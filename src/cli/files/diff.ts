@@ -101,8 +101,17 @@ export const readEntryContent = (root: string, file: BytePath, entry: ScannedFil
 	return Buffer.concat(parts);
 };
 
+/** Formats a new text file as a diff. A process for each of hundreds of new files would take longer than their commit. */
+const formatAddition = (label: string, content: Buffer): Buffer =>
+	content.length === 0 || content.includes(0)
+		? Buffer.alloc(0)
+		: Buffer.concat([
+				Buffer.from(`--- /dev/null\n+++ ${label}\n`),
+				Buffer.from(`+${content.toString('latin1').replace(/\n$/, '').replaceAll('\n', '\n+')}\n`, 'latin1'),
+			]);
+
 /**
- * Lists a proposal's changes, with a unified diff of each replaced file. The output of a deployment often ends up in a
+ * Lists a proposal's changes, with a unified diff of each written file. The output of a deployment often ends up in a
  * log, so it omits contents that not every user can read.
  * @param root The mount point.
  */
@@ -116,7 +125,7 @@ export const formatProposal = (
 			const {what, path: file} = change;
 			const [label, before, after] = [displayPath(file), current.get(file), proposed.get(file)];
 			const states = [...new Set([before, after].flatMap(entry => (entry ? describeEntry(entry) : [])))];
-			const isPublic = [current, proposed].every(
+			const isPublic = (before ? [current, proposed] : [proposed]).every(
 				tree =>
 					(tree.get(file)?.mode ?? 0) & 0o004 &&
 					listParents(file).every(each => ((tree.get(each) ?? current.get(each))?.mode ?? 0) & 0o001),
@@ -128,7 +137,9 @@ export const formatProposal = (
 						? 'private content'
 						: '';
 			const title = Buffer.from(`${formatAction(change).trimEnd()}${note && ` (${note})`}\n`);
-			if (what !== 'replace' || !isPublic || before?.kind !== after?.kind) return [title];
+			if (what === 'remove' || after?.kind === 'directory' || !isPublic) return [title];
+			if (before === undefined)
+				return [title, colourDiff(formatAddition(label, readEntryContent(source, file, after)), paint)];
 			return [
 				title,
 				colourDiff(

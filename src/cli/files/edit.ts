@@ -1,9 +1,11 @@
 /** `hfs_config edit`: opens private copies of files in an editor, and commits them as one change. */
-import {spawnSync} from 'node:child_process';
+import {spawn, spawnSync} from 'node:child_process';
+import {once} from 'node:events';
 import {
 	existsSync,
 	mkdirSync,
 	mkdtempSync,
+	readdirSync,
 	readFileSync,
 	renameSync,
 	rmSync,
@@ -13,12 +15,19 @@ import {
 import {resolve} from 'node:path';
 import {scanTree, fullPath, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {displayPath} from '../../store/journal/log.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, describeCauses, getErrorCode, HekafsError} from '../../system/errors.ts';
-import {getParentPath, isWithin, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {
+	getParentPath,
+	isWithin,
+	type BytePath,
+	toBytePath,
+	listAncestors,
+} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
-import {createPainter} from '../terminal.ts';
+import {createPainter, ignoreEvent} from '../terminal.ts';
 import {planApply, wrongTypeError, scanTarget} from './apply-plan.ts';
 import {type Proposal, conflictError, requireWritable} from './commit.ts';
 import {
@@ -51,9 +60,14 @@ const readBase = async (root: string, paths: readonly BytePath[], signal: AbortS
 };
 
 /** The variables may contain options, so a shell runs the editor, as in git(1). */
-const runEditor = (files: readonly string[]): void => {
+const runEditor = async (files: readonly string[]): Promise<void> => {
 	const editor = process.env['VISUAL'] || process.env['EDITOR'] || '"$(command -v editor || echo vi)"';
-	const {status} = spawnSync('sh', ['-c', `${editor} "$@"`, 'sh', ...files], {stdio: 'inherit'});
+	// Ctrl-C is meant for the editor.
+	using _interrupts = ignoreEvent(process, 'SIGINT');
+	const [status] = (await once(
+		spawn('sh', ['-c', `trap : INT; ${editor} "$@"`, 'sh', ...files], {stdio: 'inherit'}),
+		'exit',
+	)) as [number | null];
 	if (status !== 0)
 		throw new HekafsError(
 			'HEKAFS_PROGRAM_FAILED',
@@ -114,6 +128,11 @@ const edit = async (
 		);
 	let isSaved = false;
 	const commit = async (edited: readonly BytePath[]): Promise<ExitCode> => {
+		const unmerged = edited.find(path => /^<{7} yours$/m.test(readFileSync(locate(path), 'latin1')));
+		if (unmerged !== undefined)
+			throw new HekafsError('HEKAFS_REJECTED', `${displayPath(unmerged)} still has conflict markers`, {
+				remedy: 'Nothing was changed.',
+			});
 		const report = await requireWritable(context, 'edit');
 		const {current} = await readBase(root, edited, signal);
 		const [before, now] = [base.current, current].map(tree =>
@@ -143,10 +162,10 @@ const edit = async (
 	try {
 		for (const [path, content] of base.contents) {
 			mkdirSync(locate(getParentPath(path)), {recursive: true});
-			writeFileSync(locate(path), content);
+			writeFileSync(locate(path), content, {mode: ((base.current.get(path)?.mode ?? 0o666) & 0o777) | 0o600});
 		}
 		for (;;) {
-			runEditor(paths.map(locate));
+			await runEditor(paths.map(locate));
 			if (listEdited().length === 0) break;
 			const code = await commit(listEdited()).catch(async (error: unknown) => offerRetry(context, error));
 			if (code !== undefined) return code;
@@ -154,12 +173,14 @@ const edit = async (
 			for (const [path, content] of next.contents) mergeInto(locate(path), base.contents.get(path)!, content);
 			base = next;
 		}
-		isSaved = true;
 		printText(context, 'Nothing was changed.\n');
 		return reportDeployment(context, {changes: []}, NO_DEPLOYMENT);
 	} finally {
 		// An editor that has crashed may have left the work in a swap file.
-		if (isSaved) rmSync(directory, {recursive: true});
+		const {size} = new Set(paths.flatMap(path => [path, ...listAncestors(path)]));
+		const hasWork = (): boolean =>
+			listEdited().length > 0 || readdirSync(directory, {recursive: true}).length > size;
+		if (isSaved || !hasWork()) rmSync(directory, {recursive: true});
 		else terminal.err(`hfs_config: your copies are in ${directory}\n`);
 	}
 };

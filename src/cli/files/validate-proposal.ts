@@ -1,5 +1,5 @@
 /** Runs this node's validators on the files of a proposed change, with a copy of the tree as it would be afterwards. */
-import {symlinkSync} from 'node:fs';
+import {rmSync, symlinkSync} from 'node:fs';
 import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
 import {sanitizeText} from '../../cluster/api/responses.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -23,6 +23,7 @@ const COPY_PARENT = '/dev/shm';
 
 /** The copy is in memory, and any user can create large files. Beyond this size, files are links into the mount. */
 const COPY_MAX_BYTES = 48 << 20;
+const PAGE_BYTES = 4096;
 
 /** A file that a validator has not accepted. */
 export interface ProposalRejection {
@@ -43,19 +44,20 @@ const copyProposedTree = async (
 	// The copy must contain no set-user-ID program, and nothing that a validator can change.
 	const copy = (from: string, path: BytePath, entry: ScannedFile): void =>
 		copyEntry(from, path, fullPath(target, path), {...entry, mode: entry.mode & 0o755});
-	const current = await scanTree(root, {signal, includes: path => !replaced.has(path)});
+	const current = await scanTree(root, {signal, includes: path => !replaced.has(path), skipsDamage: true});
 	let bytes = 0;
 	for (const [path, entry] of current)
 		try {
 			if (
 				entry.kind === 'file' &&
-				(entry.size > VALIDATE_MAX_BYTES || (bytes += entry.size) > COPY_MAX_BYTES)
+				(entry.size > VALIDATE_MAX_BYTES || (bytes += entry.size + PAGE_BYTES) > COPY_MAX_BYTES)
 			)
 				symlinkSync(fullPath(root, path), fullPath(target, path));
 			else if (entry.kind !== 'other') copy(root, path, entry);
 		} catch (error) {
-			// Another writer has just removed or replaced the file.
-			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'ESTALE', 'ELOOP', 'EINVAL')) throw error;
+			// Another writer has just removed or replaced the file, or it is in split brain.
+			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'ESTALE', 'ELOOP', 'EINVAL', 'EIO')) throw error;
+			rmSync(fullPath(target, path), {force: true});
 		}
 	for (const {what, path} of changes) {
 		// Fails if a directory has become a symbolic link since the change was planned.

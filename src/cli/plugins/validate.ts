@@ -89,7 +89,7 @@ const parseReply = (line: string): ValidateReply => {
  * @param path Selects the validators: absolute, or relative to the root of the filesystem.
  * @throws HekafsError as `runOperation`.
  */
-export const runValidators = async (
+const runValidators = async (
 	context: CommandContext,
 	path: string,
 	content: Buffer,

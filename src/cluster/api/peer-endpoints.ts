@@ -150,6 +150,8 @@ export const PEER_ENDPOINTS = {
 		request: z.object({id: z.string()}),
 		reply: z.object({
 			isComplete: z.boolean(),
+			/** Why the results may lack a hook. */
+			warning: reasonSchema.optional(),
 			results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
 		}),
 	},

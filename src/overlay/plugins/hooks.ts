@@ -293,6 +293,7 @@ class Hook {
 	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
 	remove(): void {
 		this.stop();
+		for (const resolve of this.#observers.splice(0)) resolve(undefined);
 		const {stateStore, log} = this.#options;
 		// Wait for the queued writes first.
 

@@ -7,7 +7,7 @@ import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {close, openat, O} from '../../system/posix/files.ts';
 import {listNames} from '../mirror/store.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {errnoName, isErrno, getErrno} from '../../system/posix/errno.ts';
+import {errnoName, isErrno, getErrno, Errno} from '../../system/posix/errno.ts';
 import {AT, AT_FDCWD, cstring, toCString} from '../../system/posix/libc.ts';
 import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {getIno, getSize} from '../mirror/record.ts';
@@ -66,7 +66,7 @@ const unreadableError = (path: Buffer, detail: string): HekafsError =>
  * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during
  * the scan are omitted.
  * @param options `top` limits the scan to one path, its ancestors and its contents. `includes` selects the entries
- *   below the root, by default all but the internal metadata.
+ *   below the root, by default all but the internal metadata. `skipsDamage` omits entries that give EIO.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
 export const scanTree = async (
@@ -75,16 +75,23 @@ export const scanTree = async (
 		signal,
 		top = '',
 		includes = path => path !== METADATA_DIRECTORY,
-	}: {readonly signal: AbortSignal; readonly top?: BytePath; readonly includes?: (path: BytePath) => boolean},
+		skipsDamage = false,
+	}: {
+		readonly signal: AbortSignal;
+		readonly top?: BytePath;
+		readonly includes?: (path: BytePath) => boolean;
+		readonly skipsDamage?: boolean;
+	},
 ): Promise<TreeScan> => {
 	const entries = new Map<BytePath, ScannedFile>();
 	const statxBuffer = Buffer.alloc(STATX_SIZE);
+	const isOmitted = (errno: number): boolean => isMissing(errno) || (skipsDamage && errno === Errno.EIO);
 	// The walk uses descriptors, so that it follows no symbolic link and looks each name up once.
 	const visit = async (path: BytePath, parent: number, name: Buffer): Promise<void> => {
 		if (entries.size % YIELD_EVERY === 0) await turn();
 		signal.throwIfAborted();
 		const result = statx(parent, name, AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
-		if (isMissing(result) && path !== '') return;
+		if (isOmitted(result) && path !== '') return;
 		if (result < 0) throw unreadableError(fullPath(root, path), errnoName(result));
 		const entry = toScannedFile(statxBuffer);
 		entries.set(path, entry);
@@ -93,7 +100,7 @@ export const scanTree = async (
 		const next = splitNames(top)[splitNames(path).length];
 		try {
 			const names = isErrno(fd) ? fd : next === undefined ? await listNames(fd).catch(getErrno) : [next];
-			if (isErrno(names) && !isMissing(names)) throw unreadableError(fullPath(root, path), errnoName(names));
+			if (isErrno(names) && !isOmitted(names)) throw unreadableError(fullPath(root, path), errnoName(names));
 			for (const each of isErrno(names) ? [] : names.sort())
 				if (includes(joinPath(path, each))) await visit(joinPath(path, each), fd, toCString(each));
 		} finally {

@@ -1,5 +1,6 @@
 /** The private temporary directory in which hfs_config extracts an archive or prepares a change. */
 import {
+	chmodSync,
 	closeSync,
 	constants,
 	fstatSync,
@@ -39,7 +40,7 @@ const removeIfAbandoned = (directory: string): void => {
 	}
 };
 
-/** A directory with mode 0700 that is locked with flock(2) while it is in use. Disposal removes it. */
+/** A directory with mode 0700 that is locked with flock(2) while it is in use. Disposal or an exit removes it. */
 export class UnpackDirectory implements Disposable {
 	/** An empty subdirectory. tar gives it the mode of the archived root, so it cannot be the private one. */
 	readonly tree: string;
@@ -59,10 +60,16 @@ export class UnpackDirectory implements Disposable {
 		flock(this.#fd, LOCK.EX);
 		this.tree = path.join(this.#directory, 'tree');
 		mkdirSync(this.tree);
+		// An archive need not have a member for its top directory, whose mode must not depend on the umask.
+		chmodSync(this.tree, 0o755);
+		process.once('exit', this.#remove);
 	}
 
+	readonly #remove = (): void => rmSync(this.#directory, {recursive: true, force: true});
+
 	[Symbol.dispose](): void {
-		rmSync(this.#directory, {recursive: true, force: true});
+		process.off('exit', this.#remove);
+		this.#remove();
 		closeSync(this.#fd);
 	}
 }

@@ -94,8 +94,9 @@ export class PendingCommits {
 		const isApplied = (this.#isApplied = this.#follower.catchUp('readable'));
 		while (this.#states.size > 0 && this.#isApplied === isApplied) {
 			await sleep(unrefClock, POLL_MS);
-			if (!isApplied()) continue;
-			const outdated = new Set(this.#follower.listOutdatedPaths());
+			const listed = isApplied() ? this.#follower.listOutdatedPaths() : undefined;
+			if (listed === undefined) continue;
+			const outdated = new Set(listed);
 			const applied = [...this.#states.keys()].filter(
 				path => ![path, ...listAncestors(path)].some(each => outdated.has(each)),
 			);

@@ -40,7 +40,10 @@ const CHANGES_MAX = 12;
 type ChangeLine = Extract<LogLine, {kind: 'record'}>;
 
 const toPageChange = ({timeMs, node, record}: ChangeLine, withNames: boolean): PageChange => {
-	const {operation, path, to, uid, command} = record;
+	const {transaction, uid, command} = record;
+	const {operation, path, to} = transaction
+		? {operation: transaction.verb, path: Buffer.from(transaction.top || '.'), to: null}
+		: record;
 	if (!withNames) return {timeMs, node, operation};
 	const from = path === null ? '(no name)' : escapePath(path);
 	const names = {
@@ -82,6 +85,8 @@ export class PageSource {
 	addLogLine(line: LogLine): void {
 		if (line.kind !== 'record' || line.record.errno !== 0) return;
 		const changes = this.#changes;
+		const id = line.record.transaction?.id;
+		if (id !== undefined && changes.some(({record}) => record.transaction?.id === id)) return;
 		const at = changes.findIndex(({timeMs}) => timeMs < line.timeMs);
 		changes.splice(at === -1 ? changes.length : at, 0, line);
 		if (changes.length > CHANGES_MAX) changes.pop();
