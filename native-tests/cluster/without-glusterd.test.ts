@@ -50,7 +50,7 @@ nativeTest(NEEDS, "a hekafsd started before glusterd's first run switches to glu
 	const ownUuid = (await fetchStatus(h2)).node.uuid;
 	await h2.startGlusterd();
 	await probePeers([h1, h2]);
-	await waitFor(async () => (await fetchStatus(h2).catch(() => undefined))?.node.uuid !== ownUuid, {
+	await waitFor(async () => (await fetchStatus(h2)).node.uuid !== ownUuid, {
 		what: 'h2 uses the UUID of its glusterd',
 	});
 	for (const host of [h1, h2])
