@@ -126,7 +126,7 @@ const edit = async (
 		paths.filter(
 			path => existsSync(locate(path)) && !readFileSync(locate(path)).equals(base.contents.get(path)!),
 		);
-	let isSaved = false;
+	let isSaved = false as boolean;
 	const commit = async (edited: readonly BytePath[]): Promise<ExitCode> => {
 		const unmerged = edited.find(path => /^<{7} yours$/m.test(readFileSync(locate(path), 'latin1')));
 		if (unmerged !== undefined)
