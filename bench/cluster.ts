@@ -11,6 +11,7 @@ import {repositoryPath} from '../native-tests/support/programs.ts';
 import {type ClusterRow, type Figures, listRowGroups} from './cluster-rows.ts';
 import {
 	type Contender,
+	listPids,
 	setNice,
 	type Setup,
 	startBareMount,
@@ -96,7 +97,7 @@ const COLUMNS: Readonly<Record<string, {readonly title: string; readonly start: 
 /** Returns the samples of each contender. A failed sample is logged and omitted, so that a long run is not lost. */
 const sampleRow = async (row: ClusterRow, contenders: readonly Contender[]): Promise<Figures[][]> => {
 	const {PRIORITY_NORMAL, PRIORITY_LOW} = constants.priority;
-	for (const contender of contenders) setNice(contender, PRIORITY_NORMAL);
+	for (const contender of contenders) setNice(listPids(contender), PRIORITY_NORMAL);
 	await Promise.all(contenders.map(async contender => row.prepare?.(contender)));
 	const stores = await Promise.all(contenders.map(async contender => contender.open()));
 	const samples = contenders.map((): Figures[] => []);
@@ -110,14 +111,15 @@ const sampleRow = async (row: ClusterRow, contenders: readonly Contender[]): Pro
 			process.exitCode = 1;
 		}
 	};
-	if (row.isConsumption !== true) for (const contender of contenders) setNice(contender, PRIORITY_LOW);
+	if (row.isConsumption !== true)
+		for (const contender of contenders) setNice(listPids(contender), PRIORITY_LOW);
 	for (let round = 0; round < Number(options.rounds); round++)
 		if (row.isConsumption === true) await Promise.all(contenders.map(sample));
 		else
 			for (const [i, contender] of rotate([...contenders.entries()], round)) {
-				setNice(contender, PRIORITY_NORMAL);
+				setNice(listPids(contender), PRIORITY_NORMAL);
 				await sample(contender, i);
-				setNice(contender, PRIORITY_LOW);
+				setNice(listPids(contender), PRIORITY_LOW);
 			}
 	return samples;
 };

@@ -208,11 +208,11 @@ export const listPids = ({lab}: Contender): number[] =>
 const readAutogroup = (pid: number): string => readFileSync(`/proc/${pid}/autogroup`, 'latin1');
 
 /**
- * Sets the nice value of all threads of a contender, so that it yields the CPUs while another is timed. Stopping the
+ * Sets the nice value of all threads of processes, which then yield the CPUs to others, or take them. Stopping the
  * processes instead would make their connections time out.
  */
-export const setNice = (contender: Contender, nice: number): void => {
-	for (const pid of listPids(contender))
+export const setNice = (pids: readonly number[], nice: number): void => {
+	for (const pid of pids)
 		try {
 			for (const thread of readdirSync(`/proc/${pid}/task`)) setPriority(Number(thread), nice);
 			// Against other sessions, only the nice value of a daemon's whole session counts (sched(7)).

@@ -28,6 +28,7 @@ import {
 	sumWithLauncher,
 } from './process-stats.ts';
 import {line, median, table} from './summary.ts';
+import {setNice} from './contenders.ts';
 
 const USAGE = `Usage: npm run bench -- nodes [--nodes N,N…] [--seconds N] [--joins N] [--rounds N] [--write]
 
@@ -240,10 +241,11 @@ const bootstrapCluster = async ({lab: {hosts}}: Cluster, concurrency = 1): Promi
 	return durations;
 };
 
-const measureChanges = async (cluster: Cluster, rounds: number): Promise<PairedChanges> => {
-	await using control =
-		cluster.lab.hosts.length <= MAX_REAL_GLUSTERDS ? undefined : await startCluster(CONTROL_CLUSTER_SIZE);
-	if (control !== undefined) await bootstrapCluster(control);
+const measureChanges = async (
+	cluster: Cluster,
+	control: Cluster | undefined,
+	rounds: number,
+): Promise<PairedChanges> => {
 	const changes: PairedChanges = [[], []];
 	for (const command of Array.from({length: rounds}, () => COMMANDS).flat())
 		for (const [i, each] of [cluster, control].entries()) {
@@ -253,6 +255,20 @@ const measureChanges = async (cluster: Cluster, rounds: number): Promise<PairedC
 			process.stderr.write(`${each.lab.hosts.length} nodes, ${command}: ${JSON.stringify(change)}\n`);
 		}
 	return changes;
+};
+
+/**
+ * Gives the config servers precedence on the CPUs, as if they were machines of their own. With an equal share, the bricks
+ * miss the probes of all clients, whose remounts then keep the machine saturated. A restarted brick has a new session.
+ */
+const prioritize = (servers: readonly Host[]): Disposable => {
+	const update = (): void =>
+		setNice(
+			servers.flatMap(host => host.processes().map(({outsidePid}) => outsidePid)),
+			-15,
+		);
+	const timer = setInterval(update, 5000);
+	return {[Symbol.dispose]: () => clearInterval(timer)};
 };
 
 const {values} = parseArgs({
@@ -271,8 +287,11 @@ else {
 	const idleRows: string[][] = [];
 	const changeRows: string[][] = [];
 	for (const count of values.nodes.split(',').map(Number)) {
+		await using control = count <= MAX_REAL_GLUSTERDS ? undefined : await startCluster(CONTROL_CLUSTER_SIZE);
+		if (control !== undefined) await bootstrapCluster(control);
 		await using cluster = await startCluster(count);
 		const {hosts} = cluster.lab;
+		using _priority = prioritize(hosts.slice(0, SERVERS).concat(control?.lab.hosts.slice(0, SERVERS) ?? []));
 		await delay(IDLE_MS);
 		const waiting = await measureCosts(hosts, Number(values.seconds));
 		const joins = await bootstrapCluster(cluster, Number(values.joins));
@@ -286,7 +305,8 @@ else {
 		const idleCosts = await measureCosts(hosts, Number(values.seconds));
 		idleRows.push(formatIdleRow(count, idleCosts, await measureVisibility(hosts)));
 		process.stderr.write(`${line(idleRows.at(-1)!)}\n`);
-		const changes = await measureChanges(cluster, Number(values.rounds));
+		await delay(IDLE_MS);
+		const changes = await measureChanges(cluster, control, Number(values.rounds));
 		changeRows.push(...COMMANDS.map(command => formatChangeRow(count, command, changes)));
 	}
 	const text = `${table(JOIN_HEADER, joinRows)}\n\n${table(IDLE_HEADER, idleRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
