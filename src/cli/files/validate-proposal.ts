@@ -26,7 +26,7 @@ const COPY_MAX_BYTES = 48 << 20;
 const PAGE_BYTES = 4096;
 
 /** A file that a validator has not accepted. */
-export interface ProposalRejection {
+interface ProposalRejection {
 	readonly path: BytePath;
 	readonly why: string;
 }
@@ -76,7 +76,7 @@ const copyProposedTree = async (
  * Lists all rejections of the files that a proposal writes.
  * @throws HekafsError HEKAFS_REFUSED if the tree cannot be copied; as `runOperation`.
  */
-export const findRejections = async (
+const findRejections = async (
 	context: CommandContext,
 	{plugins, mountpoint}: StatusReport,
 	proposal: Proposal,

@@ -28,7 +28,7 @@ const DRAIN = {intervalMs: 50, timeoutMs: 40_000};
 const WAIT_SECONDS = 90;
 
 /** Returns the ID of the transaction to which an announcement belongs, if it is a barrier. */
-export const getTransactionId = (name: string): string | undefined =>
+const getTransactionId = (name: string): string | undefined =>
 	isBarrier(name) ? parseAnnouncement(name)!.lockByte.toString(16).padStart(12, '0') : undefined;
 
 /** Dependencies of `Barriers`. */

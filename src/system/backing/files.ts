@@ -136,7 +136,7 @@ export const withBeneath = async <T>(
  * the file then would put a second file on some servers (GLUSTER.md G27).
  * @throws ENOTCONN in that case, like any other access while too few servers have the file.
  */
-export const createGuarded = async <T>(path: string, create: () => Promise<T>): Promise<T> => {
+const createGuarded = async <T>(path: string, create: () => Promise<T>): Promise<T> => {
 	for (let attempt = 1; attempt <= CREATE_ATTEMPTS; attempt++) {
 		const isSpuriousEnoent =
 			(await orNull(lstat(path))) === null &&
