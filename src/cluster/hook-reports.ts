@@ -35,6 +35,9 @@ export const createHookReporter = (
 	getHookResults: ({id}) => plugins.getHookResults(id),
 	async awaitHooks({id, timeoutMs, failsFast}, {line, signal}) {
 		let isCancelled = false;
+		// A rollback must not wait for the request to a node that is down.
+		let cancel = (): void => undefined;
+		const cancelled = new Promise<void>(resolve => (cancel = resolve));
 		const follow = async ({uuid: node, answers}: Pick<Member, 'uuid' | 'answers'>): Promise<void> => {
 			const send = (
 				result: HookReport['result'],
@@ -51,19 +54,22 @@ export const createHookReporter = (
 								.catch((error: unknown) =>
 									/path not found/.test(describeCauses(error)) ? OLD_VERSION_REPLY : undefined,
 								);
+				if (isCancelled) return true;
 				isDown &&= reply === undefined;
 				for (const {hook, problem} of reply?.results.slice(sent) ?? [])
 					send(problem === null ? 'ok' : 'failed', hook, problem);
 				sent = Math.max(sent, reply?.results.length ?? 0);
 				if (reply?.isComplete === true && reply.warning !== undefined) send('unknown', null, reply.warning);
 				else if (sent === 0 && (reply?.isComplete ?? isDown)) send(isDown ? 'down' : 'none');
-				isCancelled ||=
+				isCancelled =
 					signal.aborted || (failsFast && reply?.results.some(({problem}) => problem !== null) === true);
+				if (isCancelled) cancel();
 				return reply?.isComplete === true || isDown || isCancelled;
 			};
 			if (!(await pollUntil(poll, {intervalMs: POLL_MS, timeoutMs}))) send('timeout');
 		};
-		await Promise.all([{uuid: self}, ...listMembers().filter(({joined}) => joined !== false)].map(follow));
+		const nodes = [{uuid: self}, ...listMembers().filter(({joined}) => joined !== false)];
+		await Promise.race([cancelled, Promise.all(nodes.map(follow))]);
 		return {text: ''};
 	},
 });
