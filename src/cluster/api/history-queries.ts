@@ -68,7 +68,6 @@ export interface PastTreeSummary extends Pick<PastTree, 'gaps'>, Pick<ResolvedTi
 	/** Relative to the root. */
 	readonly path: BytePath;
 	readonly timeMs: number;
-	readonly nowMs: number;
 }
 
 /** Rounds up, so that `--at` with the result includes the change. */
@@ -246,7 +245,6 @@ export class HistoryQueries {
 					gaps: tree.gaps
 						.slice(0, GAPS_MAX)
 						.map(gap => ({...gap, fromMs: toWall(gap.fromMs), untilMs: toWall(gap.untilMs)})),
-					nowMs: toWall(await history.now()),
 				} as const,
 			];
 		});
