@@ -234,8 +234,8 @@ nativeTest(NEEDS, 'edit preserves the work after a rejection and a conflict', as
 		await edit('y', 0, 'sed -i s/2/mine/ $1; sed -i s/5/theirs/ mnt/a', 'true'),
 		/a changed since[^]*Merge/,
 	);
-	t.regex(await edit('y', 6, 'echo mine >$2; echo theirs >mnt/new/b', 'true'), /still has conflict markers/);
-	await sh('rm -r hekafs-edit-*; echo b >mnt/new/b');
+	t.regex(await sh(`VISUAL='sed -i "1i<<<<<<< yours"' hfs edit new/b`, 6), /still has conflict markers/);
+	await sh('rm -r hekafs-edit-*');
 	const declined = await edit('n', 6, 'echo typo >$1');
 	t.is(await sh('cat mnt/a mnt/new/b; stat -c %a mnt/a'), 'fixed\nmine\n3\n4\ntheirs\nb\n640\n');
 	t.is(

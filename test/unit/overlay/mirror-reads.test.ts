@@ -253,6 +253,7 @@ test('without quorum, refuses the paths of a transaction until the mirror has th
 				operation: name === 'removed' ? 'unlink' : 'create',
 				path: Buffer.from(name),
 				after,
+				// The cast is safe because `PendingCommits` reads only these fields.
 			} as unknown as JournalRecord;
 		}),
 	);
