@@ -1,4 +1,4 @@
-/** What `npm run lint` asks of the code: strict use of types, and which folder of src/ may import what (drawn in docs/ARCHITECTURE.md). */
+/** What `npm run lint` asks of the code: strict use of types, and which folder of src/ may import what (drawn in docs/design/ARCHITECTURE.md). */
 import {readdirSync} from 'node:fs';
 import {posix} from 'node:path';
 
@@ -188,7 +188,7 @@ export default {
 	plugins: ['typescript', 'import'],
 	options: {typeAware: true, reportUnusedDisableDirectives: 'error'},
 	categories: {correctness: 'error'},
-	// Validators have a default export, as docs/PLUGINS.md says, and so have the files that configure tools.
+	// Validators have a default export, as docs/guides/PLUGINS.md says, and so have the files that configure tools.
 	ignorePatterns: ['examples/', '/*.js'],
 	rules: {
 		...Object.fromEntries(STRICT.map(name => [name, 'error'])),

@@ -1,4 +1,4 @@
-/** `npm run bench`: compares this build with an earlier one, a bare GlusterFS mount and etcd (docs/BENCHMARKS.md). */
+/** `npm run bench`: compares this build with an earlier one, a bare GlusterFS mount and etcd (docs/reference/BENCHMARKS.md). */
 import {existsSync, mkdtempSync, rmSync} from 'node:fs';
 import {constants, cpus, release, tmpdir} from 'node:os';
 import {join, resolve} from 'node:path';

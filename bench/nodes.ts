@@ -36,9 +36,9 @@ const USAGE = `Usage: npm run bench -- nodes [--nodes N,N…] [--seconds N] [--j
   --seconds N   duration of each idle measurement (default: 120)
   --joins N     how many nodes join at the same time (default: 5)
   --rounds N    how often a config server retires and rejoins (default: 3)
-  --write       write the table to docs/BENCHMARKS.md
+  --write       write the table to docs/reference/BENCHMARKS.md
 `;
-const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
+const DOCUMENT = fileURLToPath(new URL('../../docs/reference/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench writes the nodes from here -->';
 const END = '<!-- to here -->';
 const SERVERS = 3;

@@ -84,7 +84,7 @@ refuse_careless_purge() {
 	[ "$servers" -le 1 ] || fail "this node is one of $servers config servers" "Retire it first (hfs_config retire), or use --force to destroy its brick anyway." 6
 }
 
-# Deletes only HekaFS' own files (docs/FORMATS.md). The state and log directories may contain other files (--log
+# Deletes only HekaFS' own files (docs/reference/FORMATS.md). The state and log directories may contain other files (--log
 # /var/log) or be mount points, which must stay.
 delete_data() {
 	local path ours

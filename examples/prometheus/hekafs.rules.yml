@@ -6,7 +6,7 @@
 #         - targets: [h1:8080, h2:8080, h3:8080]
 #   rule_files: [hekafs.rules.yml]
 #
-# Each description names a command for further diagnosis. docs/OPERATING.md has a remedy for each reason.
+# Each description names a command for further diagnosis. docs/guides/TROUBLESHOOTING.md has a remedy for each reason.
 groups:
   - name: hekafs
     rules:
@@ -63,14 +63,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }}: {{ $value }} files are in split brain'
-          description: 'See docs/OPERATING.md, "Split brain"'
+          description: 'See docs/guides/TROUBLESHOOTING.md, "Split brain"'
       - alert: HekafsDiskLow
         expr: hekafs_brick_space_low == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'the disk of the brick on {{ $labels.instance }} is low on space or inodes'
-          description: 'See docs/OPERATING.md, "A full disk"'
+          description: 'See docs/guides/TROUBLESHOOTING.md, "A full disk"'
       - alert: HekafsReadingMirror
         expr: hekafs_mirror_age_seconds > 300 and hekafs_mirror_serving == 1
         labels: {severity: warning}

@@ -1,4 +1,4 @@
-/** Entry point of `npm run test:consistency`: runs the consistency checker and writes the result to docs/RELIABILITY.md. */
+/** Entry point of `npm run test:consistency`: runs the consistency checker and writes the result to docs/reference/RELIABILITY.md. */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -18,11 +18,11 @@ const USAGE = `Usage: npm run test:consistency -- [--minutes N] [--seed N] [--fa
   --minutes N   the least time for which to inject faults (default: 10)
   --seed N      seed for the choice of faults, hosts and durations (default: random, and printed)
   --fault NAME  inject only this fault; may be repeated:${NAMES}
-  --no-report   do not update docs/RELIABILITY.md
+  --no-report   do not update docs/reference/RELIABILITY.md
   --evidence D  on failure, write logs, journals and brick xattrs to this directory
                 (default: hekafs-checker-SEED in the temporary directory)
 `;
-const DOCUMENT = join(repositoryPath, 'docs', 'RELIABILITY.md');
+const DOCUMENT = join(repositoryPath, 'docs/reference/RELIABILITY.md');
 const BEGIN = '<!-- begin: written by npm run test:consistency -->';
 const END = '<!-- end -->';
 

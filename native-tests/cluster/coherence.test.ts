@@ -107,7 +107,7 @@ nativeTest(NEEDS, 'a write or removal after a remote directory swap affects the 
 	const records = await waitFor(
 		async () => {
 			const lines = (await runHfsConfig(hosts[0], 'log', '--json')).trim().split('\n');
-			// Cast: the format of `hfs_config log --json` (docs/INTERFACE.md).
+			// Cast: the format of `hfs_config log --json` (docs/reference/HISTORY.md).
 			const all = lines.map(line => JSON.parse(line) as {operation?: string; path?: string; bytes?: number});
 			const own = all.filter(({path}) => path?.startsWith('swap/'));
 			return own.some(({operation}) => operation === 'unlink') && own;
@@ -265,7 +265,7 @@ nativeTest(
 		await a1.run('pwrite', 'g', 0, 'new');
 		await a1.run('close', 'g');
 		const answer = await a1.call('overwrite', 'f', 'new');
-		// A renamed working directory may give ESTALE (docs/LIMITS.md). The write must then have no effect.
+		// A renamed working directory may give ESTALE (docs/reference/FILESYSTEM.md). The write must then have no effect.
 		if ('errno' in answer) t.is(answer.errno, 'ESTALE');
 		t.log(`write in the renamed working directory: ${JSON.stringify(answer)}`);
 		await checkUntilMirrorServes(t, hosts[2], a3, {

@@ -26,8 +26,8 @@ const METHODS = {
 
 /** The locked update exactly as the documents show it. It increments the tenant's `uid`. */
 const DOCUMENTED = {
-	'docs/TOUR.md': () =>
-		readDocumentedCommands('docs/TOUR.md')
+	'docs/tutorial/TOUR.md': () =>
+		readDocumentedCommands('docs/tutorial/TOUR.md')
 			.map(({command}) => command)
 			.filter(command => /^flock .* \+ 1 >/.test(command)),
 	'hekafs(7)': () => [`sh -c '${readManualCommands('hekafs.7', 'LOCKS').join('\n')}'`],

@@ -53,7 +53,7 @@ nativeTest(
 		t.is(await h1.readFile(`${ROOT}/one`), 'of h1\n', 'it can still be read');
 
 		// The remedy from the operating guide retains h1's filesystem.
-		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'Two filesystems', {
+		await runDocumentSection(t, await createAdmin(h1), 'docs/guides/TROUBLESHOOTING.md', 'Two filesystems', {
 			'--keep': '--keep --yes',
 		});
 		for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);

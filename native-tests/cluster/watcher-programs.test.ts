@@ -1,5 +1,5 @@
 /**
- * Compares the inotify events of common commands on other nodes with those on a local filesystem (docs/INTERFACE.md,
+ * Compares the inotify events of common commands on other nodes with those on a local filesystem (docs/reference/FILESYSTEM.md,
  * "Watching files"). Also tests event storms, crashes, partitions and watchers that write back.
  */
 import {execFileSync} from 'node:child_process';

@@ -12,8 +12,12 @@ import {
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
-const OPERATING = 'docs/OPERATING.md';
-const MIGRATING = 'docs/MIGRATING.md';
+const CHANGES = 'docs/guides/CHANGES.md';
+const MONITORING = 'docs/guides/MONITORING.md';
+const NODES = 'docs/guides/NODES.md';
+const RECOVERY = 'docs/guides/RECOVERY.md';
+const TROUBLESHOOTING = 'docs/guides/TROUBLESHOOTING.md';
+const MIGRATING = 'docs/guides/MIGRATING.md';
 const STOP = 'kill $(cat /run/hekafs/hekafsd.pid); while [ -e /run/hekafs/control.sock ]; do sleep 0.1; done';
 
 /**
@@ -34,26 +38,26 @@ const bash = async (t: ExecutionContext, admin: Admin, line: string): Promise<st
 const waitInShell = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
 	bash(t, admin, `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`);
 
-/** Runs the sections of OPERATING.md that leave a healthy cluster unchanged. */
+/** Runs the sections of the guides that leave a healthy cluster unchanged. */
 const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void> => {
-	t.regex(await runDocumentSection(t, h1, OPERATING, 'Operating'), /All \d+ checks passed/);
+	t.regex(await runDocumentSection(t, h1, TROUBLESHOOTING, 'Troubleshooting'), /All \d+ checks passed/);
 	await bash(t, h1, 'mkdir /srv/backup');
-	await runDocumentSection(t, h1, OPERATING, 'Backups', {
+	await runDocumentSection(t, h1, RECOVERY, 'Backups', {
 		'2026-11-27': '$(date +%F)',
 		'--delete              #': '--delete --yes #',
 	});
-	t.regex(await runDocumentSection(t, h1, OPERATING, 'Repair by hand'), /markers/);
+	t.regex(await runDocumentSection(t, h1, TROUBLESHOOTING, 'Repair by hand'), /markers/);
 	await bash(
 		t,
 		h1,
 		'git init -q /srv/site && cd /srv/site && mkdir proxy && echo 1 >proxy/a.cfg && git add . && git -c user.name=a -c user.email=a@example.com commit -qm first',
 	);
 	const inCheckout = {...h1, bash: async (line: string) => h1.bash(`cd /srv/site\n${line}`)};
-	t.regex(await runDocumentSection(t, inCheckout, OPERATING, 'Deploying from git'), /apply proxy .* first$/m);
+	t.regex(await runDocumentSection(t, inCheckout, CHANGES, 'Deploying from git'), /apply proxy .* first$/m);
 	const listTree = 'cd /etc/hekafs && find . -path ./.hekafs -prune -o -printf "%p %y %m %U\\n" | sort';
 	const [tree, at] = [await bash(t, h1, listTree), new Date().toISOString()];
 	await bash(t, h1, 'rm -r /etc/hekafs/tenants');
-	await runDocumentSection(t, h1, OPERATING, 'Undoing changes', {
+	await runDocumentSection(t, h1, CHANGES, 'Undoing changes', {
 		"'10 minutes ago'            # confirm": `${at} --yes # confirm`,
 		"'10 minutes ago'": at,
 	});
@@ -61,32 +65,29 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 	const history = await bash(t, h1, 'hfs_config history tenants/acme/uid --json | head -n 1');
 	const {version} = JSON.parse(history) as {version: string};
 	// diff exits with 1 if there is a difference, like diff(1).
-	await runDocumentSection(t, h1, OPERATING, 'Restoring a file', {
+	await runDocumentSection(t, h1, CHANGES, 'Restoring a file', {
 		'tenants/XYZZY/uid_range': 'tenants/acme/uid',
 		'tenants/XYZZY': 'tenants/acme',
 		'3f2a ': `${version.slice(0, 8)} || true `,
 	});
-	t.regex(
-		await runDocumentSection(t, h1, OPERATING, 'Who changed what', {' -f ': ' '}),
-		/tenants\/acme\/uid/,
-	);
-	t.regex(await runDocumentSection(t, h1, OPERATING, 'Asking for help'), /Excluded:/);
-	t.regex(await runDocumentSection(t, h1, OPERATING, 'Health checks'), /hekafs_gate_open 1/);
+	t.regex(await runDocumentSection(t, h1, CHANGES, 'Who changed what', {' -f ': ' '}), /tenants\/acme\/uid/);
+	t.regex(await runDocumentSection(t, h1, TROUBLESHOOTING, 'Asking for help'), /Excluded:/);
+	t.regex(await runDocumentSection(t, h1, MONITORING, 'Health checks'), /hekafs_gate_open 1/);
 	await bash(t, h1, 'mkdir -p /etc/hekafs.d');
-	await checkDocumentSection(t, h1, 'docs/PLUGINS.md', 'Two validators', {
+	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Two validators', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		// The plugin directory is polled every second.
 		'hfs_config plugins': `timeout 60 sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, FAKE_SERVICE);
-	await checkDocumentSection(t, h1, 'docs/PLUGINS.md', 'Hooks', {
+	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Hooks', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		'sleep 3': `timeout 60 sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, 'rm -r /etc/hekafs.d/* /tmp/x');
-	await runDocumentSection(t, h1, OPERATING, 'Local backend');
+	await runDocumentSection(t, h1, TROUBLESHOOTING, 'Local backend');
 	await bash(t, h1, 'test -e /mnt/config/.hekafs/writable && kill $(cat /run/local/hekafsd.pid)');
-	// As described in OPERATING.md under "By symptom".
+	// As described in TROUBLESHOOTING.md under "By symptom".
 	await waitInShell(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
 };
 
@@ -110,7 +111,7 @@ const runReadme = async (t: ExecutionContext, admins: AdminLab): Promise<void> =
 
 /** Joins h3 through h1. */
 const joinH3 = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
-	const commands = readDocumentedCommands(OPERATING).filter(({heading}) => heading === 'Adding a node');
+	const commands = readDocumentedCommands(NODES).filter(({heading}) => heading === 'Adding a node');
 	t.true(commands.length > 0);
 	await checkCommands(t, commands, name => (name === 'h3' ? h3 : h1));
 };
@@ -124,24 +125,24 @@ const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void
 		for (const admin of [h3, h1]) await waitInShell(t, admin, `test -e ${SENTINELS}/healthy`);
 	};
 	await bash(t, h3, 'cp -p /var/lib/hekafs/{node.pem,keyring.json} ~');
-	await runDocumentSection(t, h3, OPERATING, 'Rotating a key');
+	await runDocumentSection(t, h3, NODES, 'Rotating a key');
 	await recoverFrom('mv ~/node.pem ~/keyring.json .');
 	for (const file of bySize({small: [], full: ['node.pem', 'keyring.json']})) await recoverFrom(`rm ${file}`);
 };
 
 /** Servers retire, die and return, until h1 is lost as the first of two. */
 const changeServers = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
-	await runDocumentSection(t, h3, OPERATING, 'Removing a server');
-	t.regex(await runDocumentSection(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
+	await runDocumentSection(t, h3, NODES, 'Removing a server');
+	t.regex(await runDocumentSection(t, h1, NODES, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
 	await waitInShell(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
 	await joinH3(t, h1, h3);
-	await runDocumentSection(t, h3, OPERATING, 'Adding a server');
+	await runDocumentSection(t, h3, NODES, 'Adding a server');
 	await waitInShell(t, h1, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h3, STOP);
 	await waitInShell(t, h1, `grep -q server-down ${SENTINELS}/reason`);
-	await runDocumentSection(t, h1, OPERATING, 'A dead server', {NODE: 'h3'});
+	await runDocumentSection(t, h1, NODES, 'A dead server', {NODE: 'h3'});
 	// Starts hekafsd with the documented command for verbose logging.
-	t.regex(await runDocumentSection(t, h3, OPERATING, 'Logs'), /gate/);
+	t.regex(await runDocumentSection(t, h3, TROUBLESHOOTING, 'Logs'), /gate/);
 	await waitInShell(t, h3, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h1, STOP);
 };
@@ -150,7 +151,7 @@ const changeServers = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise
 const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> => {
 	for (const admin of [h2, h3]) await waitInShell(t, admin, `grep -q no-quorum ${SENTINELS}/reason`);
 	const before = await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid');
-	await runDocumentSection(t, h2, OPERATING, 'Recovering a cluster', {'recover ': 'recover --yes '});
+	await runDocumentSection(t, h2, RECOVERY, 'Recovering a cluster', {'recover ': 'recover --yes '});
 	await waitInShell(t, h3, `test -e ${SENTINELS}/writable`);
 	for (const admin of [h2, h3]) t.is(await bash(t, admin, 'cat /etc/hekafs/tenants/acme/uid'), before);
 	await bash(t, h2, 'hfs_config remove h1');
@@ -168,7 +169,7 @@ nativeTest(
 		await using admins = await startAdminLab(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
 		try {
-			await compareAll(t, admins, 'docs/TOUR.md');
+			await compareAll(t, admins, 'docs/tutorial/TOUR.md');
 			await runReadme(t, admins);
 			await runReadOnlySections(t, h1);
 			await loseKeys(t, h1, h3);

@@ -1,6 +1,6 @@
 /**
  * Entry point of `npm run test:crash`: injects crashes at every step of every server set or keyring change and writes
- * the results to docs/RELIABILITY.md. Needs root, GlusterFS and namespaces.
+ * the results to docs/reference/RELIABILITY.md. Needs root, GlusterFS and namespaces.
  */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
@@ -24,7 +24,7 @@ const USAGE = `Usage: npm run test:crash -- [--continue] [--results FILE] [--lab
   --seed N      seed for the order of cases and the choice of victims (default: random, and printed)
   --minutes N   start no case after this many minutes (default: no limit)
   --only, --step, --fault   run only these cases; the changes are ${CHANGES.join(', ')}
-  --no-report   do not update docs/RELIABILITY.md
+  --no-report   do not update docs/reference/RELIABILITY.md
 `;
 const RESULTS = join(repositoryPath, 'crash-results.jsonl');
 
@@ -53,13 +53,13 @@ const isWanted = ({change, step, fault}: Case): boolean =>
 const log = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const writeReport = (all: readonly Case[], file: ResultFile): void => {
-	const document = join(repositoryPath, 'docs', 'RELIABILITY.md');
+	const document = join(repositoryPath, 'docs/reference/RELIABILITY.md');
 	const {last, passedOnRerun} = summarise(all, file.read());
 	writeFileSync(
 		document,
 		updateReliabilityTables(readFileSync(document, 'utf8'), {all, results: last, passedOnRerun}),
 	);
-	log('written: docs/RELIABILITY.md');
+	log('written: docs/reference/RELIABILITY.md');
 };
 
 /** Runs the selected cases and returns the number of failures. */

@@ -1,4 +1,4 @@
-/** Generates the crash test tables of docs/RELIABILITY.md. Pure. */
+/** Generates the crash test tables of docs/reference/RELIABILITY.md. Pure. */
 import {replaceGeneratedSection} from '../support/documents/generated-part.ts';
 import {type Case, formatCaseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
 import {type DatedResult} from './results.ts';

@@ -12,7 +12,7 @@ export interface SeriesOptions {
 	readonly remaining: Case[];
 	/** The `performance.now()` value after which no case starts. */
 	readonly untilMs: number;
-	/** Time allowed from the restart until the cluster is healthy. Default: the limit in docs/RELIABILITY.md. */
+	/** Time allowed from the restart until the cluster is healthy. Default: the limit in docs/reference/RELIABILITY.md. */
 	readonly settleLimitMs?: number;
 	/** Selects the victim of each case. */
 	readonly seed: number;

@@ -70,7 +70,7 @@ nativeTest(
 
 		await h4.run(['hostname', 'h4']);
 		t.is(advice.command, 'hfs_config reset-identity');
-		await followSection(t, cluster, ['docs/OPERATING.md', 'A cloned machine']);
+		await followSection(t, cluster, ['docs/guides/NODES.md', 'A cloned machine']);
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await waitForPool(cluster.lab.hosts);
 		t.not((await fetchStatus(h4)).node.uuid, uuid);

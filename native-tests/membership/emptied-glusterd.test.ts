@@ -56,7 +56,7 @@ nativeTest(
 			t.like(remedy, {on, command});
 			t.true(remedy.text.includes(uuid));
 		}
-		await followSection(t, cluster, ['docs/OPERATING.md', 'An emptied glusterd directory']);
+		await followSection(t, cluster, ['docs/guides/NODES.md', 'An emptied glusterd directory']);
 		await waitForPool(hosts);
 		t.is(await h3.run(['gluster', 'volume', 'list']), 'data\n');
 

@@ -1,4 +1,4 @@
-/** Rolling change of the GlusterFS version as described in docs/INSTALL.md, with server set changes in between. */
+/** Rolling change of the GlusterFS version as described in docs/guides/INSTALL.md, with server set changes in between. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';

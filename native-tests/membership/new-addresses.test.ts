@@ -26,7 +26,7 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const OPERATING = 'docs/OPERATING.md';
+const NODES = 'docs/guides/NODES.md';
 
 const editHostsFiles = async (hosts: readonly Host[], edit: (text: string) => string): Promise<void> => {
 	for (const host of hosts) await host.writeFile('/etc/hosts', edit(await host.readFile('/etc/hosts')));
@@ -72,7 +72,7 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 	}
 	const afterRename = await writeAndList('rename');
 	t.regex((await h1.hfs(['set-address', 'db4'])).stderr, /no member answers at db4/);
-	await followSection(t, cluster, [OPERATING, 'A new address or name']);
+	await followSection(t, cluster, [NODES, 'A new address or name']);
 	await assertRecovered(afterRename);
 	t.regex(await h2.readFile(`${ROOT}/.hekafs/servers`), /\tdb3\tup/);
 
@@ -125,7 +125,7 @@ nativeTest(NEEDS, 'all servers move at once, after they were probed by IP addres
 	}
 	t.regex((await expectOnlyFinding(t, h2, 'address-changed')).remedy.text, /set-address 10\.1\.0\.2 OTHER/);
 
-	await followSection(t, cluster, [OPERATING, 'New addresses for all nodes']);
+	await followSection(t, cluster, [NODES, 'New addresses for all nodes']);
 	await cluster.waitUntilHealed();
 	await waitForPool(hosts);
 	t.deepEqual(await describeBricks(hosts), bricks);

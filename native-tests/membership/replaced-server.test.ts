@@ -1,4 +1,4 @@
-/** Follows docs/OPERATING.md to replace a permanently lost config server with a new machine of the same name. */
+/** Follows docs/guides/NODES.md to replace a permanently lost config server with a new machine of the same name. */
 import {type Admin, createAdmin} from '../support/cluster/admin.ts';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
@@ -7,7 +7,7 @@ import {checkCommands} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
-const OPERATING = 'docs/OPERATING.md';
+const NODES = 'docs/guides/NODES.md';
 const SECTION = 'Replacing a lost server';
 
 nativeTest(
@@ -31,7 +31,7 @@ nativeTest(
 			['node-replaced'],
 		);
 
-		const commands = readDocumentedCommands(OPERATING).filter(({heading}) => heading === SECTION);
+		const commands = readDocumentedCommands(NODES).filter(({heading}) => heading === SECTION);
 		t.is(commands.length, 6);
 		let token = '';
 		await checkCommands(t, commands, host => {

@@ -57,7 +57,7 @@ nativeTest(
 		const printed = await runDocumentSection(
 			t,
 			await createAdmin(h2),
-			'docs/OPERATING.md',
+			'docs/guides/RECOVERY.md',
 			'Recovering a cluster',
 			{
 				'recover ': 'recover --yes ',

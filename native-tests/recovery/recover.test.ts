@@ -136,7 +136,7 @@ nativeTest(
 		await cluster.start(h2);
 		await waitForReasonLine(h2, 'brick-down');
 		await waitForReasonLine(h3, 'no-quorum');
-		await runDocumentSection(t, admin, 'docs/OPERATING.md', 'Recovering from a backup', {
+		await runDocumentSection(t, admin, 'docs/guides/RECOVERY.md', 'Recovering from a backup', {
 			'/srv/backup/hekafs-2026-11-27.tar.zst': '/srv/old.tar.zst --yes',
 		});
 		for (const host of [h2, h3]) {

@@ -61,7 +61,7 @@ nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its
 	for (const host of cluster.lab.hosts)
 		t.is(await inBrick(host, 'cat file edited && readlink link && getfattr -d xattr'), 'right\n'.repeat(3));
 	t.regex(
-		await runDocumentSection(t, await createAdmin(h3), 'docs/OPERATING.md', 'Damaged replicas'),
+		await runDocumentSection(t, await createAdmin(h3), 'docs/guides/TROUBLESHOOTING.md', 'Damaged replicas'),
 		/no differences/,
 	);
 });

@@ -41,7 +41,7 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 	t.regex(await findText(h1, 'OPSECRET'), /history.*\.data/);
 
 	t.regex(
-		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'A leaked secret'),
+		await runDocumentSection(t, await createAdmin(h1), 'docs/guides/CHANGES.md', 'A leaked secret'),
 		/^Erased 3 versions/m,
 	);
 	for (const host of cluster.lab.hosts) t.is(await findText(host, 'OPSECRET'), '', host.name);

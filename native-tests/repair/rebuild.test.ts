@@ -28,7 +28,12 @@ nativeTest(
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('its brick is lost'), {
 			what: 'h3 reports the lost brick',
 		});
-		await runDocumentSection(t, await createAdmin(h3), 'docs/OPERATING.md', 'A lost or damaged brick');
+		await runDocumentSection(
+			t,
+			await createAdmin(h3),
+			'docs/guides/TROUBLESHOOTING.md',
+			'A lost or damaged brick',
+		);
 		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 

@@ -91,7 +91,7 @@ const READER = `{
 	until [ -e ${STOP_FILE} ]; do cat ${ROOT}/d/gfid; sleep 0.02; done
 	cat ${ROOT}/d/gfid
 } 2>&1 | sort -u`;
-/** The error that a reader gets if the heal after the repair outlasts the overlay's retries (docs/LIMITS.md). */
+/** The error that a reader gets if the heal after the repair outlasts the overlay's retries (docs/reference/CLUSTER.md). */
 const NOT_YET_HEALED = `cat: ${ROOT}/d/gfid: Transport endpoint is not connected\n`;
 const REPLACE = `cd ${ROOT} && echo newer >d/new && mv d/new d/gfid`;
 
@@ -172,7 +172,7 @@ nativeTest(
 				path,
 			);
 		const findId = (path: string): string => items.find(item => item.path === path)!.id;
-		await runDocumentSection(t, await createAdmin(h1), 'docs/OPERATING.md', 'Split brain', {
+		await runDocumentSection(t, await createAdmin(h1), 'docs/guides/TROUBLESHOOTING.md', 'Split brain', {
 			' ID ': ` ${findId('d/unknown')} `,
 			'tenants/XYZZY/uid_range.lost': 'd/restored',
 			NODE: 'h1',

@@ -34,14 +34,14 @@ export const checkCitedTests = (
 /** The sections whose commands are tested in another form, or not at all. */
 export const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts, and this run',
-	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/commands/bench.test.ts',
-	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
+	'docs/reference/BENCHMARKS.md, Benchmarks': 'native-tests/commands/bench.test.ts',
+	'docs/reference/BENCHMARKS.md, What a node costs, by the number of nodes':
 		'manual: takes minutes, and its results are not a guarantee',
-	'docs/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',
+	'docs/reference/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',
 	'docs/CONTRIBUTING.md, Contributing': 'this run',
-	'docs/INSTALL.md, Debian package': 'native-tests/commands/package.test.ts',
-	'docs/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
-	'docs/INTERFACE.md, Configuration': 'native-tests/daemon/bad-input.test.ts',
+	'docs/guides/INSTALL.md, Debian package': 'native-tests/commands/package.test.ts',
+	'docs/guides/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
+	'docs/reference/INTERFACE.md, Configuration': 'native-tests/daemon/bad-input.test.ts',
 };
 
 /**

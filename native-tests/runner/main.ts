@@ -3,10 +3,10 @@
  * Writes the numbers of passed, failed and skipped tests to SCRATCH/counts.
  */
 import {setMaxListeners} from 'node:events';
-import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
+import {readFileSync, writeFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
-import {readDocumentedCommands} from '../support/documents/documented.ts';
+import {listDocuments, readDocumentedCommands} from '../support/documents/documented.ts';
 import {bySize} from '../support/size.ts';
 import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM} from './citations.ts';
 import {type Job, type JobResult, runJob} from './job.ts';
@@ -79,14 +79,11 @@ const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
 			`the tests that ${path} cites have passed`,
 			checkCitedTests(readFileSync(path, 'utf8'), outcomes, needsNative),
 		);
-	const paths = ['README.md', 'CHANGELOG.md', ...readdirSync('docs').map(name => `docs/${name}`)].filter(
-		path => path.endsWith('.md'),
-	);
-	const documents = new Map(paths.map(path => [path, readDocumentedCommands(path)]));
+	const documents = new Map(listDocuments().map(path => [path, readDocumentedCommands(path)]));
 	const executed = new Set(results.flatMap(result => result.executed));
 	return [
-		checkTable('docs/INVARIANTS.md', true),
-		checkTable('docs/GLUSTER.md', false),
+		checkTable('docs/design/INVARIANTS.md', true),
+		checkTable('docs/design/GLUSTER.md', false),
 		toCheckResult(
 			'every documented command was executed',
 			checkExecutedCommands(documents, executed, Object.keys(NOT_RUN_VERBATIM)),

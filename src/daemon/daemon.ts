@@ -66,7 +66,7 @@ const checkStateVersion = (state: string): void => {
 	if (![secret, path.join(state, 'state.json')].every(existsSync)) return;
 	if ([keyFilePath(state), keyringFilePath(state)].some(existsSync)) return;
 	throw new HekafsError('HEKAFS_STATE_INVALID', `${state} holds the state of HekaFS 0.2 or earlier`, {
-		remedy: `Nothing was changed. Upgrade all nodes to 0.3.0 first, as its docs/INSTALL.md describes. If this node has already run 0.3.0, delete ${secret}.`,
+		remedy: `Nothing was changed. Upgrade all nodes to 0.3.0 first, as its INSTALL.md describes. If this node has already run 0.3.0, delete ${secret}.`,
 	});
 };
 
@@ -202,7 +202,7 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 		throw new HekafsError(
 			'HEKAFS_USAGE',
 			`invalid plugins in ${directory}:\n${problems.map(({name, problem}) => `  ${name}: ${problem}`).join('\n')}`,
-			{remedy: 'Fix them, or move them out of the directory. See docs/PLUGINS.md.'},
+			{remedy: 'Fix them, or move them out of the directory. See docs/guides/PLUGINS.md.'},
 		);
 	const formatLine =
 		(kind: string) =>

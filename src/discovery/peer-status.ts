@@ -89,7 +89,7 @@ const readPeers = (peers: readonly unknown[]): PeerStatus => {
 /**
  * Extracts the members from the command's output, which never includes the local node. A single node prints an empty
  * `<peerStatus/>`. If glusterd is down, the command prints plain text and exits with 1, even with `--xml`
- * (docs/GLUSTER.md).
+ * (docs/design/GLUSTER.md).
  */
 export const parsePeerStatus = ({exitCode, stdout, stderr}: ProgramOutput): PeerStatus => {
 	if (stdout.length > MAX_OUTPUT_CHARS) return problem(`output exceeds ${MAX_OUTPUT_CHARS} characters`);

@@ -74,7 +74,7 @@ const requireRoomForXattrs = async (directory: string): Promise<void> => {
 
 /**
  * Creates a brick directory atomically, by building it under a temporary name. It includes `.glusterfs`, without which
- * the index translator fails (docs/GLUSTER.md).
+ * the index translator fails (docs/design/GLUSTER.md).
  * @param filesystemId UUID to store as `volume-id`, which glusterfsd checks at each start.
  * @throws HekafsError HEKAFS_REFUSED if the directory exists and is not empty; HEKAFS_BRICK_FAILED without xattr
  *   support or with small ext4 blocks; HEKAFS_NO_SPACE.

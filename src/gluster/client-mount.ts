@@ -30,7 +30,7 @@ export const REPLICATE_META = '.meta/graphs/active/afr/private';
 /** A virtual xattr on any file in the mount: the number of entries that one brick lists as pending heals. */
 export const PENDING_XATTR = 'glusterfs.xattrop_index_count';
 
-/** State of cluster/replicate, see docs/GLUSTER.md. Arrays have one element for each child, in the volfile's order. */
+/** State of cluster/replicate, see docs/design/GLUSTER.md. Arrays have one element for each child, in the volfile's order. */
 interface ReplicateState {
 	readonly childCount: number;
 	readonly up: readonly boolean[];

@@ -172,7 +172,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			subvolumes: ['posix'],
 		},
 		// Directly above the translators that can block on the disk. In-memory translators such as locks need no thread
-		// switch (docs/GLUSTER.md).
+		// switch (docs/design/GLUSTER.md).
 		{name: 'iot', type: 'performance/io-threads', options: IO_THREADS, subvolumes: ['durable']},
 		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['iot']},
 		{name: 'locks', type: 'features/locks', options: {}, subvolumes: ['acl']},

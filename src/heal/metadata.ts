@@ -38,7 +38,7 @@ export type MetadataStore = Pick<
 
 /**
  * Paths of the internal metadata, relative to the root of the backing filesystem. The overlay hides them
- * (docs/FORMATS.md).
+ * (docs/reference/FORMATS.md).
  */
 export const INTERNAL_METADATA = {
 	directory: '.hekafs',

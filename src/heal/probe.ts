@@ -23,7 +23,7 @@ export type ProbeResult =
 			readonly set: ServerSet;
 			/**
 			 * Servers whose bricks accept connections. Without quorum, the mount itself does not report them
-			 * (docs/GLUSTER.md).
+			 * (docs/design/GLUSTER.md).
 			 */
 			readonly reachable: ReadonlySet<NodeUuid>;
 	  }

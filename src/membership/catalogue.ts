@@ -1,5 +1,5 @@
 /**
- * The catalogue of status reasons and of the doctor's findings. The tables of codes in docs/OPERATING.md are generated
+ * The catalogue of status reasons and of the doctor's findings. The tables of codes in docs/guides/TROUBLESHOOTING.md are generated
  * from it; see docs/CONTRIBUTING.md.
  */
 
@@ -31,7 +31,7 @@ export interface CatalogueEntry {
 	/** Whether writes are refused, the filesystem is degraded but writable, or the reason only accompanies others. */
 	readonly reason?: 'refusing' | 'degraded' | 'detail';
 	readonly finding?: readonly [check: CheckName, severity: Severity, why: string];
-	/** The code's row in docs/OPERATING.md, in Markdown. */
+	/** The code's row in docs/guides/TROUBLESHOOTING.md, in Markdown. */
 	readonly help: readonly [cause: string, remedy: string];
 }
 
@@ -50,12 +50,18 @@ export const CATALOGUE = {
 	'duplicate-node': {
 		reason: 'refusing',
 		finding: ['keys', 'problem', 'this machine runs no brick and refuses writes'],
-		help: ['This machine is a clone of a running node.', '[Give it a new identity](#a-cloned-machine).'],
+		help: [
+			'This machine is a clone of a running node.',
+			'[Give it a new identity](NODES.md#a-cloned-machine).',
+		],
 	},
 	'node-cloned': {
 		reason: 'degraded',
 		finding: ['keys', 'problem', 'the clone holds the key of a member, and gets no updates'],
-		help: ['Another machine is a clone of this node.', '[Give the clone a new identity](#a-cloned-machine).'],
+		help: [
+			'Another machine is a clone of this node.',
+			'[Give the clone a new identity](NODES.md#a-cloned-machine).',
+		],
 	},
 	'key-exposed': {
 		finding: [
@@ -144,7 +150,10 @@ export const CATALOGUE = {
 			'problem',
 			'the filesystem works, but the node learns of no new members and cannot admit any',
 		],
-		help: ['glusterd has lost its UUID or its peers.', '[Restore them](#an-emptied-glusterd-directory).'],
+		help: [
+			'glusterd has lost its UUID or its peers.',
+			'[Restore them](NODES.md#an-emptied-glusterd-directory).',
+		],
 	},
 	'glusterd-outdated': {
 		finding: [
@@ -160,7 +169,7 @@ export const CATALOGUE = {
 			'problem',
 			'the config servers revoke the key of a detached node, which then cannot mount the filesystem',
 		],
-		help: ['This node was detached.', '[Probe and join](#adding-a-node) it.'],
+		help: ['This node was detached.', '[Probe and join](NODES.md#adding-a-node) it.'],
 	},
 	'hekafsd-down': {
 		finding: ['hekafsd', 'problem', 'nothing is mounted, and the brick of this node counts as down'],
@@ -179,7 +188,7 @@ export const CATALOGUE = {
 		],
 		help: [
 			'A node has a new address or name. Only a config server that has moved refuses writes.',
-			'[Record the address](#a-new-address-or-name).',
+			'[Record the address](NODES.md#a-new-address-or-name).',
 		],
 	},
 	'name-unresolved': {
@@ -233,7 +242,10 @@ export const CATALOGUE = {
 			'problem',
 			'the new machine can neither use the filesystem nor serve it, and the old one counts as down',
 		],
-		help: ["A new machine has a lost member's name.", '[Replace the member](#replacing-a-lost-server).'],
+		help: [
+			"A new machine has a lost member's name.",
+			'[Replace the member](NODES.md#replacing-a-lost-server).',
+		],
 	},
 	'node-unresponsive': {
 		finding: ['ports', 'problem', 'that node and its brick count as down'],
@@ -327,7 +339,7 @@ export const CATALOGUE = {
 		finding: ['agreement', 'problem', 'there is no node from which to mount the filesystem'],
 		help: [
 			'The node has no peers and is not a server.',
-			'[Join](#adding-a-node), or `hfs_config serve` for a new cluster.',
+			'[Join](NODES.md#adding-a-node), or `hfs_config serve` for a new cluster.',
 		],
 	},
 	'not-joined': {
@@ -337,7 +349,7 @@ export const CATALOGUE = {
 			'problem',
 			'a node without a listed key can neither mount the filesystem nor serve it',
 		],
-		help: ['The node has not joined, or its key is revoked.', '[Join](#adding-a-node).'],
+		help: ['The node has not joined, or its key is revoked.', '[Join](NODES.md#adding-a-node).'],
 	},
 	'peer-untrusted': {
 		reason: 'detail',
@@ -346,7 +358,7 @@ export const CATALOGUE = {
 			'warning',
 			'that peer gets no data; if it is a config server, its brick counts as down',
 		],
-		help: ['A peer has no valid key.', '[Join](#adding-a-node) it.'],
+		help: ['A peer has no valid key.', '[Join](NODES.md#adding-a-node) it.'],
 	},
 	'two-filesystems': {
 		reason: 'refusing',
@@ -388,7 +400,7 @@ export const CATALOGUE = {
 		finding: ['agreement', 'problem', 'the affected files are unusable until that server returns'],
 		help: [
 			'Servers were down in turn, and the running ones have each missed changes.',
-			'Start the server that the reason names. If it is lost, [recover](#recovering-a-cluster).',
+			'Start the server that the reason names. If it is lost, [recover](RECOVERY.md#recovering-a-cluster).',
 		],
 	},
 	'no-quorum': {
@@ -396,7 +408,7 @@ export const CATALOGUE = {
 		finding: ['agreement', 'problem', 'writes are refused, and reads are served from the local mirror'],
 		help: [
 			'Too few servers are up.',
-			'Start them or fix the network. If they are lost, [recover](#recovering-a-cluster).',
+			'Start them or fix the network. If they are lost, [recover](RECOVERY.md#recovering-a-cluster).',
 		],
 	},
 	'no-space': {
@@ -428,7 +440,7 @@ export const CATALOGUE = {
 	'server-down': {
 		reason: 'degraded',
 		finding: ['agreement', 'warning', 'redundancy is reduced until the server is back'],
-		help: ['A config server is down.', 'Start `hekafsd` there, or [retire it](#a-dead-server).'],
+		help: ['A config server is down.', 'Start `hekafsd` there, or [retire it](NODES.md#a-dead-server).'],
 	},
 	'split-brain': {
 		reason: 'degraded',
@@ -481,7 +493,7 @@ export const CATALOGUE = {
 		reason: 'degraded',
 		help: [
 			'No other node reaches this config server.',
-			'`hfs_config doctor`, or [record its address](#a-new-address-or-name).',
+			'`hfs_config doctor`, or [record its address](NODES.md#a-new-address-or-name).',
 		],
 	},
 	changing: {

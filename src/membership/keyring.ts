@@ -1,7 +1,7 @@
 /**
  * The keyring: an append-only list of signed records that says which keys belong to the cluster's members. Every node has a replica, and
  * replicas converge by merging. It is not stored in the volume, because a node needs it to mount the volume. Pure.
- * @see docs/adr/0087-pin-node-keys-in-a-signed-keyring.md
+ * @see docs/design/adr/0087-pin-node-keys-in-a-signed-keyring.md
  */
 import {createHash, type KeyObject, sign, verify, X509Certificate} from 'node:crypto';
 import * as z from 'zod';

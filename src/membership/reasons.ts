@@ -228,7 +228,7 @@ export const reasonFor = {
 		reason(
 			'brick-down',
 			`this node is a config server, but its brick is offline: it was rolled back${stamp.at === 0 ? '' : ` to ${new Date(stamp.at).toISOString()}`}, and had changes until ${new Date(known.at).toISOString()} (was a snapshot or backup restored?)`,
-			'Wait: hekafsd rebuilds the brick from the other servers. If this persists, see "A machine that was rolled back" in OPERATING.md.',
+			'Wait: hekafsd rebuilds the brick from the other servers. If this persists, see "A machine that was rolled back" in docs/guides/RECOVERY.md.',
 			{cause: 'rolled-back'},
 		),
 	/**

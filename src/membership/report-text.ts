@@ -33,7 +33,7 @@ export const detailReasons = (
 };
 
 /**
- * Renders the sentinel files, keyed by file name. docs/INTERFACE.md describes the columns. `version`, `metrics` and
+ * Renders the sentinel files, keyed by file name. docs/reference/INTERFACE.md describes the columns. `version`, `metrics` and
  * `control` do not come from the report.
  */
 export const renderSentinels = (report: StatusReport): Readonly<Record<string, string>> => ({

@@ -151,7 +151,7 @@ export interface StatusReport {
 	readonly filesystemId: FilesystemId | null;
 	/** The last set that this node verified; null if there is none, and during a bootstrap. */
 	readonly set: ServerSet | null;
-	/** The highest attempt to change that server set that this node knows to be aborted (docs/MEMBERSHIP.md). */
+	/** The highest attempt to change that server set that this node knows to be aborted (docs/design/MEMBERSHIP.md). */
 	readonly closed?: number;
 	/** `Keyring.digest`. A peer with another digest synchronizes the keyring. */
 	readonly keyring?: string | undefined;

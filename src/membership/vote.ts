@@ -2,7 +2,7 @@
  * The voting rules by which the servers of a set S decide on the next set S′. Each change is one decision between `go`
  * and `abort`, made by a quorum of S with single-decree Paxos. `prepare` is the promise for ballot 0, which belongs to
  * the coordinator. A server that recovers an interrupted change uses a higher ballot. Pure.
- * @see docs/MEMBERSHIP.md
+ * @see docs/design/MEMBERSHIP.md
  */
 import {type SetChange} from './change.ts';
 import {type NodeUuid} from './ids.ts';

@@ -1,5 +1,5 @@
 /**
- * In-memory bricks and a client that replicates as GlusterFS does (docs/GLUSTER.md): it matches the export name,
+ * In-memory bricks and a client that replicates as GlusterFS does (docs/design/GLUSTER.md): it matches the export name,
  * applies quorum with a tie-breaker, and blames only servers of the set that missed a write.
  */
 import {type NodeUuid} from '../../src/membership/ids.ts';

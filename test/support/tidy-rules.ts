@@ -72,18 +72,18 @@ export const reExports: Rule = ({path, text}) =>
 
 /**
  * Reports citations of ADRs that do not exist.
- * @param paths The repository's files. Those in docs/adr/ define the valid numbers.
+ * @param paths The repository's files. Those in docs/design/adr/ define the valid numbers.
  */
 export const missingAdrs =
 	(paths: readonly string[]): Rule =>
 	({path, text}) =>
 		[...new Set([...text.matchAll(/\b(?:ADR[- ]|adr\/)(\d{4})\b/g)].map(match => match[1]!))]
-			.filter(number => !paths.some(known => known.startsWith(`docs/adr/${number}-`)))
+			.filter(number => !paths.some(known => known.startsWith(`docs/design/adr/${number}-`)))
 			.map(number => `${path}: ADR ${number} does not exist`);
 
 /**
  * Reports citations of GlusterFS defects that do not exist.
- * @param table The text of docs/GLUSTER.md.
+ * @param table The text of docs/design/GLUSTER.md.
  */
 export const missingDefects =
 	(table: string): Rule =>

@@ -5,18 +5,13 @@ import test from 'ava';
 import {listLeafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
 import {buildCliModel, buildDaemonModel} from '../../src/cli/manual/pages.ts';
 import {CATALOGUE, type CatalogueEntry} from '../../src/membership/catalogue.ts';
+import {listDocuments} from '../../native-tests/support/documents/documented.ts';
 import {replaceGeneratedSection} from '../../native-tests/support/documents/generated-part.ts';
 
 // This file runs as dist/test/unit/documents.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const read = (path: string): string => readFileSync(join(root, path), 'utf8');
-const DOCUMENTS = [
-	'README.md',
-	'CHANGELOG.md',
-	...readdirSync(join(root, 'docs'))
-		.filter(name => name.endsWith('.md'))
-		.map(name => `docs/${name}`),
-];
+const DOCUMENTS = listDocuments();
 
 const sources = readdirSync(join(root, 'src'), {recursive: true, encoding: 'utf8'})
 	.filter(name => name.endsWith('.ts'))
@@ -34,8 +29,8 @@ test('every state file that the documents name exists in the code', t => {
 	for (const name of named) t.true(sources.includes(`'${name.replace(/\.old$/, '')}'`), name);
 });
 
-test('the tables of codes in OPERATING.md match the catalogue', t => {
-	const path = 'docs/OPERATING.md';
+test('the tables of codes in TROUBLESHOOTING.md match the catalogue', t => {
+	const path = 'docs/guides/TROUBLESHOOTING.md';
 	let expected = read(path);
 	for (const table of ['refusing', 'degraded', 'detail', 'finding']) {
 		const rows = Object.entries<CatalogueEntry>(CATALOGUE)

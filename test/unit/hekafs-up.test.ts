@@ -116,7 +116,7 @@ const createFile = (...path: readonly string[]): void => {
 
 test('--purge deletes the files that FORMATS.md lists, and no others', t => {
 	const directory = makeDirectory(t);
-	const formats = readFileSync(join(SCRIPTS, '../docs/FORMATS.md'), 'utf8');
+	const formats = readFileSync(join(SCRIPTS, '../docs/reference/FORMATS.md'), 'utf8');
 	const [, table] = /^In `--state`.*?\n((?:\n?\|.*\n)+)/m.exec(formats)!;
 	const inState = [...table!.matchAll(/^\| `([^`]+)`/gm)].map(([, name]) => name!.replace(/\/$/, '/file'));
 	const [logs] = /^In `--log`:.*?\. /m.exec(formats)!;

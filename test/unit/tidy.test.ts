@@ -41,7 +41,7 @@ const product = sources.filter(({path}) => path.startsWith('src/'));
 const citingFiles = [
 	...texts.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
 	...filesBelow('native-tests', /\.(md|py|sh)$/),
-	...filesBelow('packaging/debian', /./),
+	...['debian', 'man', 'systemd'].flatMap(folder => filesBelow(`packaging/${folder}`, /./)),
 ];
 const markdown = citingFiles.filter(({path}) => path.endsWith('.md'));
 const exists = (path: string): boolean => existsSync(join(root, path));
@@ -70,11 +70,11 @@ const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
 		// The samples below contain comments.
 		sources.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
 	],
-	['files that the docs name exist', missingPaths(exists), [...markdown, ...product]],
+	['files that the docs name exist', missingPaths(exists), citingFiles],
 	['cited ADRs exist', missingAdrs(texts.map(({path}) => path)), citingFiles],
 	[
 		'cited GlusterFS defects exist',
-		missingDefects(readFileSync(join(root, 'docs/GLUSTER.md'), 'utf8')),
+		missingDefects(readFileSync(join(root, 'docs/design/GLUSTER.md'), 'utf8')),
 		citingFiles,
 	],
 	['relative links in Markdown resolve', brokenLinks(exists, markdown), markdown],
@@ -104,7 +104,7 @@ const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
 		'// As b.ts does, and a.ts.',
 	],
 	['a missing document in a comment', missingPaths(() => false), 'src/heal/a.ts', '/** See docs/GONE.md. */'],
-	['a missing ADR', missingAdrs(['docs/adr/0001-a.md']), 'src/a.ts', '// ADR-0001, ADR-0002'],
+	['a missing ADR', missingAdrs(['docs/design/adr/0001-a.md']), 'src/a.ts', '// ADR-0001, ADR-0002'],
 	['a missing defect', missingDefects('\n| G1 |'), 'src/a.ts', '// GLUSTER.md G1, G2'],
 	['a link to a missing file', sampleLinks, 'docs/a.md', '[c](c.md)'],
 	['a link to a missing heading', sampleLinks, 'docs/a.md', '[b](b.md#comment)'],

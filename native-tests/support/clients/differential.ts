@@ -52,7 +52,7 @@ class Comparison {
 	readonly #recent: string[] = [];
 	readonly #startMs = performance.now();
 	#statusDueMs = 0;
-	/** During a partial partition, an open descriptor may read stale data (docs/LIMITS.md). */
+	/** During a partial partition, an open descriptor may read stale data (docs/reference/FILESYSTEM.md). */
 	#usesDescriptors = true;
 
 	constructor(nodes: readonly TestNode[], seed: number) {

@@ -10,7 +10,7 @@ const [major = 0, minor = 0] = release()
 
 /**
  * Environment for user.py and locks.py when hekafsd gets killed. Before Linux 6.9, requests in flight fail with EIO
- * (docs/LIMITS.md).
+ * (docs/reference/CLUSTER.md).
  */
 export const KILL_TOLERANT_ENV: Readonly<Record<string, string>> =
 	major > 6 || (major === 6 && minor >= 9) ? {} : {EIO_IS_ALLOWED: '1'};

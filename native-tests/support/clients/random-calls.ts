@@ -115,7 +115,7 @@ export class RandomCalls {
 			call: ['symlink', this.pick([...NAMES, 'a/b', 'b/c']), path],
 			paths: [path],
 		});
-		// There is no ftruncate or fchmod: GlusterFS fails them on an unlinked file (docs/CONFORMANCE.md).
+		// There is no ftruncate or fchmod: GlusterFS fails them on an unlinked file (docs/reference/CONFORMANCE.md).
 		const pwrite = (): Change => ({
 			call: ['pwrite', this.pick(DESCRIPTORS), this.pick([0, 0, TEXT_LENGTH]), this.#text()],
 			paths: [this.#path('file')],

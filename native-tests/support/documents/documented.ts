@@ -1,12 +1,12 @@
 /**
  * Extracts the commands and their expected output from Markdown documents, so that tests can verify the documentation.
  */
-import {appendFileSync, readFileSync} from 'node:fs';
+import {appendFileSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {repositoryPath} from '../programs.ts';
 
 export interface DocumentedCommand {
-	/** The document and the position among its commands, such as `docs/TOUR.md, command 3`. */
+	/** The document and the position among its commands, such as `docs/tutorial/TOUR.md, command 3`. */
 	readonly id: string;
 	/** The nearest heading above. */
 	readonly heading: string;
@@ -68,6 +68,15 @@ export const parseDocumentedCommands = (markdown: string): ParsedCommand[] => {
 	if (fence !== null) throw new Error(`a block below "${heading}" is not terminated`);
 	return commands;
 };
+
+/** Lists the documents for users, relative to the repository root. */
+export const listDocuments = (): string[] => [
+	'README.md',
+	'CHANGELOG.md',
+	...readdirSync(join(repositoryPath, 'docs'), {recursive: true, encoding: 'utf8'})
+		.filter(name => name.endsWith('.md'))
+		.map(name => `docs/${name}`),
+];
 
 /**
  * Reads a document and returns its commands.

@@ -187,7 +187,7 @@ const chooseRemedy = (
 		case 'split-brain':
 			return remedy(
 				`${hfsConfigCommand(target, 'volfile')} > ~/hekafs.vol; $(glusterfs --print-libexecdir)/glfsheal hekafs split-brain-info volfile-path ~/hekafs.vol`,
-				'List the affected files, then choose a version as described in docs/OPERATING.md, "Split brain".',
+				'List the affected files, then choose a version as described in docs/guides/TROUBLESHOOTING.md, "Split brain".',
 			);
 		case 'write-reverted':
 			return remedy(hfsConfigCommand(target, 'status'), reason.remedy);

@@ -157,7 +157,7 @@ export const untrustedPeerFinding = (member: MemberObservation, observed: Observ
 			`belongs to a separate cluster, with filesystem ${claim.filesystemId}`,
 			localRemedy(
 				null,
-				'Both clusters keep working. To merge them, run `hfs_config token` in the one to keep and `hfs_config join --abandon TOKEN` on the nodes of the other; see OPERATING.md, "Two filesystems".',
+				'Both clusters keep working. To merge them, run `hfs_config token` in the one to keep and `hfs_config join --abandon TOKEN` on the nodes of the other; see docs/guides/TROUBLESHOOTING.md, "Two filesystems".',
 			),
 		);
 	const joinAdvice = `Issue a token, then run the printed join command on ${name}`;

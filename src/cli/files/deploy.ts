@@ -23,7 +23,7 @@ export interface DeployFlags {
 	readonly rollbackOnFailure?: boolean;
 }
 
-/** The fields of `--json` (docs/INTERFACE.md). */
+/** The fields of `--json` (docs/reference/HISTORY.md). */
 export interface Deployment {
 	/** Null if nothing was changed. */
 	readonly id: string | null;

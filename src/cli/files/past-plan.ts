@@ -106,7 +106,7 @@ export const formatAction = ({what, path, kind, linkOf}: RestoreAction): string 
 	return `${action} ${displayPath(path)}${kind === 'directory' ? '/' : ''}\n`;
 };
 
-/** Converts an action to its JSON form (docs/INTERFACE.md). */
+/** Converts an action to its JSON form (docs/reference/HISTORY.md). */
 export const actionToJson = ({what, path, kind, linkOf}: RestoreAction) => ({
 	what,
 	path: path === '' ? '' : displayPath(path),

@@ -106,7 +106,7 @@ interface DiagnosisJson {
 }
 
 /**
- * Builds the stable `--json` output (docs/INTERFACE.md).
+ * Builds the stable `--json` output (docs/reference/INTERFACE.md).
  * @param time When the checks finished.
  */
 const toDiagnosisJson = (

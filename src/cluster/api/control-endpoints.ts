@@ -96,7 +96,7 @@ export const CONTROL_ENDPOINTS = {
 	/** Reports the health after probing the mount and counting pending heals again. */
 	'/v1/verify': {handler: 'control.verify'},
 	'/v1/rescan': {handler: 'control.rescan'},
-	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
+	/** Streams the audit trail, one JSON object per line (docs/reference/HISTORY.md). */
 	'/v1/log': {
 		handler: 'control.log',
 		request: z.object({
@@ -145,7 +145,7 @@ export const CONTROL_ENDPOINTS = {
 			z.object({action: z.literal('purge'), ids: z.array(z.string()).readonly()}),
 		]),
 	},
-	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
+	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/reference/INTERFACE.md). */
 	'/v1/validate': {
 		handler: 'control.validate',
 		request: z.object({path, content: base64}),

@@ -42,9 +42,9 @@ const clusterLocksSchema = z.object({
 });
 export const locksRequestSchema = z.object({path: z.string().default('')});
 
-/** One node's reply (docs/FORMATS.md). */
+/** One node's reply (docs/reference/FORMATS.md). */
 export type NodeLocks = z.infer<typeof nodeLocksSchema>;
-/** The output of `hfs_config locks --json` (docs/INTERFACE.md). */
+/** The output of `hfs_config locks --json` (docs/reference/INTERFACE.md). */
 export type ClusterLocks = z.infer<typeof clusterLocksSchema>;
 
 /** Name lookups on the node that has the locks. */

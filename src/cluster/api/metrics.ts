@@ -1,5 +1,5 @@
 /**
- * This node's Prometheus metrics: the name, type, help text and source of each. docs/INTERFACE.md lists the same
+ * This node's Prometheus metrics: the name, type, help text and source of each. docs/reference/INTERFACE.md lists the same
  * metrics.
  */
 import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
@@ -419,7 +419,7 @@ const OVERLAY_METRICS: readonly MetricDefinition[] = [
 	gauge('hekafs_open_handles', 'Open files and directories, locks included', m => sample(m.fuse.handles)),
 ];
 
-/** All metrics, in the order of docs/INTERFACE.md. */
+/** All metrics, in the order of docs/reference/INTERFACE.md. */
 export const METRIC_DEFINITIONS: readonly MetricDefinition[] = [
 	...CLUSTER_METRICS,
 	...SCRUB_METRICS,

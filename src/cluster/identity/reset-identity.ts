@@ -11,7 +11,7 @@ import {MACHINE_FILE} from './record.ts';
 
 const REQUEST_FILE = 'reset-identity';
 
-/** The entries of the state directory that belong to the node's identity or to its filesystem (docs/FORMATS.md). */
+/** The entries of the state directory that belong to the node's identity or to its filesystem (docs/reference/FORMATS.md). */
 const ARCHIVED = [
 	'state.json',
 	'node.pem',

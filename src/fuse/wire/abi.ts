@@ -1,5 +1,5 @@
 /**
- * Constants of the FUSE kernel protocol 7.x, named as in include/uapi/linux/fuse.h. docs/FUSE.md lists the pitfalls.
+ * Constants of the FUSE kernel protocol 7.x, named as in include/uapi/linux/fuse.h. docs/design/FUSE.md lists the pitfalls.
  */
 
 export const FUSE_KERNEL_VERSION = 7;

@@ -56,7 +56,7 @@ const obtainDecision = async (
 	);
 };
 
-/** Runs both Paxos phases with a new ballot (docs/MEMBERSHIP.md). */
+/** Runs both Paxos phases with a new ballot (docs/design/MEMBERSHIP.md). */
 const runBallot = async (
 	node: ControllerState,
 	change: SetChange,

@@ -164,7 +164,7 @@ export class PeerHandler {
 				`server ${node.self} cannot connect to the new brick at ${joining.address}, port ${joining.port}`,
 				{
 					remedy:
-						'Open that port on the new server for all members, then try again. docs/INSTALL.md lists the ports.',
+						'Open that port on the new server for all members, then try again. docs/guides/INSTALL.md lists the ports.',
 				},
 			);
 		const directory = this.#requireBrickDirectory(change);

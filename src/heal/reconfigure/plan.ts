@@ -53,7 +53,7 @@ export type ChangeStep =
 	| {readonly kind: 'finishSeed'}
 	/**
 	 * Marks the new brick for healing if it is empty, and has each server confirm the mark. This must precede any ordinary mount of the
-	 * new set, which would show an empty root (docs/GLUSTER.md).
+	 * new set, which would show an empty root (docs/design/GLUSTER.md).
 	 */
 	| {readonly kind: 'markNewBrick'; readonly servers: readonly NodeUuid[]}
 	/** Mounts the new set alongside the old one, for internal use only. */

@@ -62,7 +62,7 @@ export const STAGED_FLAG = {
 export const CONTENT_MAX_BYTES = 4 << 20;
 /** Size of the changes that one handle may collect until close(2) or fsync(2). */
 const LOG_MAX_BYTES = 16 << 20;
-/** GlusterFS receives this much in one request and appends it atomically (docs/FUSE.md). */
+/** GlusterFS receives this much in one request and appends it atomically (docs/design/FUSE.md). */
 const MERGED_MAX_BYTES = 120 * 1024;
 const SEEK_END = 2;
 

@@ -131,7 +131,7 @@ export interface ResolutionOptions {
 	readonly preferred?: NodeUuid | undefined;
 }
 
-/** Modification times closer than this prove nothing, given clock skew (docs/OPERATING.md, `clock-differs`). */
+/** Modification times closer than this prove nothing, given clock skew (docs/guides/TROUBLESHOOTING.md, `clock-differs`). */
 export const CLOCK_TOLERANCE_MS = 10_000;
 
 type Group = readonly Replica[];

@@ -208,7 +208,7 @@ interface LogNames {
 }
 
 /**
- * Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail").
+ * Converts a line to its JSON form (docs/reference/HISTORY.md, "Audit trail").
  * @param isDetailed Whether a transaction's record stands for its own path, instead of for the whole transaction.
  */
 export const logLineToJson = (

@@ -1,4 +1,4 @@
-/** The main thread's operations on the writers' directory in the volume (docs/FORMATS.md, "Announcements"). */
+/** The main thread's operations on the writers' directory in the volume (docs/reference/FORMATS.md, "Announcements"). */
 import {readdir, rmdir, unlink, utimes} from 'node:fs/promises';
 import {normalize} from 'node:path';
 import {type Backing, bindBackingCalls, confirmMissing, runAtPath} from '../../system/backing/backing.ts';

@@ -1,6 +1,6 @@
 /**
  * Validates and matches the path patterns of plugins. picomatch is unsuitable, because brackets, braces and
- * backslashes are literal here (docs/PLUGINS.md).
+ * backslashes are literal here (docs/guides/PLUGINS.md).
  */
 
 /** Limits on the number of patterns per plugin, and on the length of each. */

@@ -132,14 +132,17 @@ test('mount.hekafs(8) matches the options and exit codes of the mount helpers', 
 test('the setup commands in hekafs(7) appear in the tour, which a native test runs', t => {
 	const commands = readManualCommands('hekafs.7', 'A CLUSTER OF THREE');
 	t.true(commands.length >= 4);
-	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
+	const tour = readFileSync(
+		fileURLToPath(new URL('../../../../docs/tutorial/TOUR.md', import.meta.url)),
+		'utf8',
+	);
 	const toured = new Set(parseDocumentedCommands(tour).map(({command}) => command));
 	for (const command of commands) t.true(toured.has(command), command);
 });
 
 const tourLockCommands = (): readonly string[] =>
 	[
-		...readFileSync(new URL('../../../../docs/TOUR.md', import.meta.url), 'utf8').matchAll(
+		...readFileSync(new URL('../../../../docs/tutorial/TOUR.md', import.meta.url), 'utf8').matchAll(
 			/^h\d# (.*\/\.lock\b.*)$/gm,
 		),
 	].map(([, command]) => command!);

@@ -40,7 +40,7 @@ test('every script and unit that stops hekafsd waits longer than its shutdown de
 	];
 	const seconds = STOP_DEADLINE_MS / 1000;
 	for (const [path, limit] of limits) t.true(Number(limit.exec(read(path))?.[1]) > seconds, path);
-	for (const path of [UNIT, UMOUNT, 'docs/INTERFACE.md'])
+	for (const path of [UNIT, UMOUNT, 'docs/reference/INTERFACE.md'])
 		t.regex(
 			read(path),
 			new RegExp(`(kills itself if its shutdown takes ${seconds} s|after ${seconds} s it kills itself)`),

@@ -30,7 +30,7 @@ export interface PageState {
 	readonly contacts?: readonly PeerContact[] | undefined;
 }
 
-/** Values of `--page-changes` (docs/SECURITY.md). `plain` shows time, operation and node, but no paths or users. */
+/** Values of `--page-changes` (docs/reference/SECURITY.md). `plain` shows time, operation and node, but no paths or users. */
 export const PAGE_CHANGES = ['plain', 'names', 'none'] as const;
 export type PageChanges = (typeof PAGE_CHANGES)[number];
 

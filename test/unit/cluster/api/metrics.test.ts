@@ -163,12 +163,11 @@ test('metric names follow the Prometheus conventions', t => {
 	}
 });
 
-test('docs/INTERFACE.md lists every metric with its type', t => {
+test('docs/reference/INTERFACE.md lists every metric with its type', t => {
 	const table = new Map(
-		[...read('docs/INTERFACE.md').matchAll(/^\| `(hekafs_[a-z_]+)`[^|]*\| (\S+) \|/gm)].map(match => [
-			match[1]!,
-			match[2]!,
-		]),
+		[...read('docs/reference/INTERFACE.md').matchAll(/^\| `(hekafs_[a-z_]+)`[^|]*\| (\S+) \|/gm)].map(
+			match => [match[1]!, match[2]!],
+		),
 	);
 	t.deepEqual(table, new Map(METRIC_DEFINITIONS.map(({name, type}) => [name, type])));
 });
