@@ -74,7 +74,10 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 	t.regex((await h1.hfs(['set-address', 'db4'])).stderr, /no member answers at db4/);
 	await followSection(t, cluster, [NODES, 'A new address or name']);
 	await assertRecovered(afterRename);
-	t.regex(await h2.readFile(`${ROOT}/.hekafs/servers`), /\tdb3\tup/);
+	// h2 can stay healthy throughout, and adopts the name in its next round of discovery.
+	await waitFor(async () => (await h2.readFile(`${ROOT}/.hekafs/servers`)).includes('\tdb3\tup'), {
+		what: 'h2 shows the new name',
+	});
 
 	// A new address while the server runs, and DNS does not follow.
 	await changeAddress(h3, `${subnet}204`);
