@@ -113,6 +113,11 @@ export interface ClientMount extends AsyncDisposable {
 	 * @returns false if the kernel offers no way to abort it.
 	 */
 	abort(): boolean;
+	/**
+	 * Stops the process at once. Calls in the mount fail from then on.
+	 * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
+	 */
+	kill(): Promise<void>;
 	/** Unmounts and, unless `lazy`, stops the process, by force if necessary. Idempotent. */
 	unmount(options?: UnmountOptions): Promise<void>;
 }
@@ -203,6 +208,10 @@ class GlusterMount implements ClientMount {
 
 	abort(): boolean {
 		return this.#connection.abort();
+	}
+
+	async kill(): Promise<void> {
+		await stopProcess(this.#process, {termMs: 0});
 	}
 
 	async unmount({lazy = false, exitTimeoutMs = DEFAULT_EXIT_TIMEOUT_MS}: UnmountOptions = {}): Promise<void> {

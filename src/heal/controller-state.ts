@@ -292,8 +292,8 @@ export class ControllerState {
 	}
 
 	/**
-	 * Closes the gate for a server set change, but postpones the switchover by `delayMs` or until the filesystem is used
-	 * (ADR-0077).
+	 * Closes the gate and stops the client for a server set change, but postpones the switchover by `delayMs` or until the
+	 * filesystem is used (ADR-0077).
 	 * @returns False, without any effect, if this node must switch over at once.
 	 */
 	defer(to: ServerSet, why: string, delayMs: number): boolean {
@@ -303,6 +303,8 @@ export class ControllerState {
 		const text = `${why}; this node is idle and switches over within ${Math.ceil(delayMs / 1000)} s, or on first use`;
 		this.switching.begin(text, computeSetId(to), SWITCHING_LIMIT_MS, delayMs);
 		this.onMountChange();
+		// A fenced client reconnects every 3 s, and fifty of them saturate the bricks (GLUSTER.md G38).
+		void this.current?.kill?.();
 		return true;
 	}
 

@@ -218,6 +218,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				() => this.#options.keys.keyring.validKeys.length,
 			),
 			alive: async () => Promise.resolve(mount.alive()),
+			kill: async () => mount.kill().catch(() => undefined),
 			end: async () => {
 				await backings[Symbol.asyncDispose]();
 				await mount.unmount().catch(() => undefined);

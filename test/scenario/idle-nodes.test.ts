@@ -39,7 +39,8 @@ test('idle nodes wait behind a closed gate, start no threads, and then switch on
 	await run.require(RETIRE);
 	t.deepEqual(nodesOnOldSet(run), IDLE);
 	t.is(threads, 0);
-	for (const {gate, loop} of idle) {
+	for (const {gate, loop, node} of idle) {
+		t.false(await node.current!.alive(), 'a fenced client would keep reconnecting');
 		t.is(gate.state, 'switching');
 		t.regex(loop.decision.reasons[0]!.text, /this node is idle and switches over within \d+ s/);
 	}
@@ -157,3 +158,12 @@ for (const step of ['closeGate', 'startBricks', 'decide', 'writeRecord', 'adopt'
 		await run.awaitRecovery();
 		await run.awaitConvergence();
 	});
+
+test('a deferred node mounts its former set again if the change does not take place', async t => {
+	const run = await startSteadyCluster();
+	const used = run.cluster.daemon(10);
+	t.true(used.node.defer(setOf(EPOCH + 1, [1, 2]), 'a change', 60_000));
+	markInUse(used);
+	await run.advance(8000);
+	t.like(used.gate.view(), {state: 'open', epoch: EPOCH});
+});

@@ -272,6 +272,7 @@ export class SimulatedDaemon {
 			reachable: async () => env.reachable(set, uuid),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			alive: async () => !ended,
+			kill: async () => mount.end(),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			end: async () => {
 				ended = true;
