@@ -9,7 +9,7 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {type ExecutionContext} from 'ava';
-import {Agent, type Call} from './agent.ts';
+import {Agent, type Answer, type Call} from './agent.ts';
 import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
@@ -43,6 +43,10 @@ interface TestNode {
 const waitForMirror = async ({host, agent}: TestNode): Promise<ReadCounts> =>
 	readUntilMirrorServes(host, async () => agent.run('list', 'quiet'));
 
+/** Returns an answer as JSON, without the link count of anything but a directory. */
+const omitLinkCount = (answer: Answer): string =>
+	JSON.stringify(answer).replace(/("size":\d+),"nlink":\d+/, '$1');
+
 /** Performs random calls, one strictly after the other, and throws at the first difference. */
 class Comparison {
 	/** Calls compared so far. */
@@ -52,8 +56,8 @@ class Comparison {
 	readonly #recent: string[] = [];
 	readonly #startMs = performance.now();
 	#statusDueMs = 0;
-	/** During a partial partition, an open descriptor may read stale data (docs/reference/FILESYSTEM.md). */
-	#usesDescriptors = true;
+	/** During a partial partition, open descriptors and link counts of files can be stale (docs/reference/FILESYSTEM.md). */
+	#isPartitioned = false;
 
 	constructor(nodes: readonly TestNode[], seed: number) {
 		this.#nodes = nodes;
@@ -72,7 +76,8 @@ class Comparison {
 			`#${this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
 		);
 		if (this.#recent.length > REPORTED_CALLS) this.#recent.shift();
-		if (!isDeepStrictEqual(actual, expected))
+		const [got, wanted] = [actual, expected].map(each => (this.#isPartitioned ? omitLinkCount(each) : each));
+		if (!isDeepStrictEqual(got, wanted))
 			throw new Error(`${this.#recent.join('\n')}\nThe local directory gives ${JSON.stringify(expected)}`);
 	}
 
@@ -95,7 +100,7 @@ class Comparison {
 		const random = this.#random;
 		await this.#compare(
 			random.pick(this.#nodes),
-			this.#usesDescriptors && random.below(3) === 0 ? random.useDescriptor() : random.read(),
+			!this.#isPartitioned && random.below(3) === 0 ? random.useDescriptor() : random.read(),
 		);
 	}
 
@@ -142,12 +147,16 @@ class Comparison {
 	/** Lets h3 write while it cannot reach h1, whose mirror serves at first. Both reach h2. */
 	async runPartitioned(): Promise<void> {
 		const [reader, writer] = [this.#nodes[0]!, this.#nodes[2]!];
-		this.#usesDescriptors = false;
+		this.#isPartitioned = true;
 		await reader.host.cut(writer.host);
 		for (const {host} of [reader, writer]) await waitForSentinel(host, 'healthy', false);
 		await waitForMirror(reader);
 		await this.#compare(writer, ['create', 'quiet/file', 'new']);
 		await this.#compare(reader, ['read', 'quiet/file']);
+		// While it heals, the brick of h1 has both names (GLUSTER.md G39). The link count must be right after the partition.
+		await this.#compare(writer, ['rename', 'b/b', 'b/a']);
+		await this.#compare(reader, ['stat', 'b/a']);
+		await this.#updateTree();
 		for (let i = 0; i < 12; i++) {
 			if (i < 4) await this.#readSlowly();
 			await this.#change(writer, i > 6);
@@ -155,7 +164,7 @@ class Comparison {
 		await this.compareTrees();
 		for (const {host} of [reader, writer]) await host.healNet();
 		for (const {host} of this.#nodes) await waitForSentinel(host, 'healthy', true);
-		this.#usesDescriptors = true;
+		this.#isPartitioned = false;
 	}
 
 	/** Compares the whole tree on every node. */
