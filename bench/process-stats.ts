@@ -41,6 +41,9 @@ interface Process {
 	readonly program: string;
 }
 
+const readCommand = (pid: string): string =>
+	readFileSync(`/proc/${pid}/cmdline`, 'latin1').replaceAll('\0', ' ');
+
 /** Lists a host's HekaFS and GlusterFS processes. */
 export const listHostProcesses = (host: Host): readonly Process[] => {
 	const pidNamespace = readlinkSync(`/proc/${host.namespaces.initPid}/ns/pid`);
@@ -49,7 +52,10 @@ export const listHostProcesses = (host: Host): readonly Process[] => {
 			if (!/^\d+$/.test(name) || readlinkSync(`/proc/${name}/ns/pid`) !== pidNamespace) return [];
 			// The state holder shares hekafsd's memory, which would be counted twice.
 			if (/^hekafsd-(holder|anchor)$/m.test(readFileSync(`/proc/${name}/comm`, 'latin1'))) return [];
-			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
+			const command = readCommand(name);
+			// Between fork(2) and execve(2), a subprocess has the command line of its parent.
+			const parent = /^PPid:\s+(\d+)$/m.exec(readFileSync(`/proc/${name}/status`, 'latin1'))![1]!;
+			if (command === readCommand(parent)) return [];
 			// The lab runs each program under timeout(1), whose arguments would match too.
 			if (command.startsWith('timeout ')) return [];
 			const program = PROGRAMS.find(([pattern]) => pattern.test(command))?.[1];
