@@ -1,8 +1,10 @@
 /** `npm run bench`: compares this build with an earlier one, a bare GlusterFS mount and etcd (docs/reference/BENCHMARKS.md). */
-import {existsSync, mkdtempSync, rmSync} from 'node:fs';
+import {existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {constants, cpus, release, tmpdir} from 'node:os';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
+import {VERSION} from '../src/system/version.ts';
+import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
 import {formatRequestKinds} from '../native-tests/support/clients/workloads.ts';
 import {buildOldCommit, provideOldCommit} from '../native-tests/support/daemon/old-build.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
@@ -20,7 +22,8 @@ import {
 	startHekafs,
 } from './contenders.ts';
 import {rotate} from './row.ts';
-import {computeSpread, formatSpread, line, table} from './summary.ts';
+import {computeSpread, formatSpread, line, type Spread, table} from './summary.ts';
+import {drawChart, type Panel} from './chart.ts';
 
 const {values: options} = parseArgs({
 	options: {
@@ -34,6 +37,7 @@ const {values: options} = parseArgs({
 		'new-files': {type: 'string', default: '400'},
 		'tree-files': {type: 'string', default: '5000'},
 		'grep-seconds': {type: 'string', default: '2'},
+		write: {type: 'boolean', default: false},
 		kinds: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
@@ -65,10 +69,21 @@ const USAGE = `Usage: npm run bench -- [OPTION]…
   --tree-files N    for apply-changed (default: 5000)
   --grep-seconds N  repeat or interrupt grep to take this long; 0 runs it once (default: 2)
   --kinds           print the requests per file by kind
+  --write           write the table and its chart to docs/reference/, unless a sample fails
 
 The table goes to standard output, and each sample to standard error.`;
 
-const print = (text: string): void => void process.stdout.write(`${text}\n`);
+const DOCUMENT = join(repositoryPath, 'docs/reference/BENCHMARKS.md');
+const CHART = join(repositoryPath, 'docs/reference/benchmarks.svg');
+/** The rows whose first figure is drawn. */
+const CHART_ROWS = new Set(['busy', 'down', 'periodic', 'replace', 'disk', 'light']);
+
+const printed: string[] = [];
+const panels: Panel[] = [];
+const print = (text: string): void => {
+	printed.push(text);
+	process.stdout.write(`${text}\n`);
+};
 const log = (text: string): void => void process.stderr.write(`${process.uptime().toFixed(0)} s: ${text}\n`);
 
 const scratch = mkdtempSync(join(tmpdir(), 'hekafs-bench-'));
@@ -85,7 +100,7 @@ const provideBaseline = async (): Promise<string> => {
 };
 
 const COLUMNS: Readonly<Record<string, {readonly title: string; readonly start: StartContender}>> = {
-	this: {title: 'this build', start: async (...args) => startHekafs(repositoryPath, ...args)},
+	this: {title: `HekaFS ${VERSION}`, start: async (...args) => startHekafs(repositoryPath, ...args)},
 	baseline: {
 		title: options.baseline ?? '0.3.0',
 		start: async (...args) => startHekafs(await provideBaseline(), ...args),
@@ -124,21 +139,25 @@ const sampleRow = async (row: ClusterRow, contenders: readonly Contender[]): Pro
 	return samples;
 };
 
-const formatCell = ({isConsumption = false}: ClusterRow, values: readonly number[]): string => {
-	if (values.length === 0) return '–';
+const summarize = ({isConsumption = false}: ClusterRow, values: readonly number[]): Spread | undefined => {
+	if (values.length === 0) return undefined;
 	const mean = values.reduce((sum, value) => sum + value) / values.length;
-	return formatSpread({...computeSpread(values), ...(isConsumption && {median: mean})});
+	return {...computeSpread(values), ...(isConsumption && {median: mean})};
 };
 
 const printRow = (row: ClusterRow, samples: readonly Figures[][]): void => {
-	for (const unit of Object.keys(samples.flat()[0]?.values ?? {})) {
-		const cells = samples.map(column =>
-			formatCell(
+	for (const [i, unit] of Object.keys(samples.flat()[0]?.values ?? {}).entries()) {
+		const spreads = samples.map(column =>
+			summarize(
 				row,
 				column.flatMap(({values}) => values[unit] ?? []),
 			),
 		);
-		print(line([`${row.title}: ${unit}${row.isConsumption === true ? ', mean' : ''}`, ...cells]));
+		const title = `${row.title}: ${unit}`;
+		const cells = spreads.map(spread => (spread === undefined ? '–' : formatSpread(spread)));
+		print(line([row.isConsumption === true ? `${title}, mean` : title, ...cells]));
+		if (i === 0 && CHART_ROWS.has(row.name))
+			panels.push({title, values: spreads.map(spread => spread?.median)});
 	}
 	for (const [i, column] of samples.entries()) {
 		const kinds = formatRequestKinds(column.flatMap(({run}) => run ?? []));
@@ -169,11 +188,19 @@ const main = async (): Promise<void> => {
 	print(
 		`${cpus().length} × ${cpus()[0]!.model}, Linux ${release()}, Node.js ${process.version}; rounds: ${options.rounds}.\n`,
 	);
-	print(table(['median [min–max]', ...columns.map(name => COLUMNS[name]!.title)], []));
+	const titles = columns.map(name => COLUMNS[name]!.title);
+	print(table(['median [min–max]', ...titles], []));
 	for (const [setup, rows] of groups) {
 		const selected = rows.filter(({name}) => only.includes(name) && !skipped.includes(name));
 		if (selected.length > 0) await runGroup(setup, selected);
 	}
+	if (!options.write || process.exitCode !== undefined) return;
+	const markers = ['<!-- npm run bench writes the table from here -->', '<!-- to here -->'] as const;
+	writeFileSync(
+		DOCUMENT,
+		replaceGeneratedSection(readFileSync(DOCUMENT, 'utf8'), ...markers, printed.join('\n')),
+	);
+	writeFileSync(CHART, drawChart(panels, titles));
 };
 
 try {

@@ -82,7 +82,7 @@ export const overallRatio = (samples: readonly Sample[], rows: readonly [string,
 	);
 
 /** Formats a number with about three significant digits. */
-const formatNumber = (value: number): string =>
+export const formatNumber = (value: number): string =>
 	value >= 99.95 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(value < 1 ? 2 : 3);
 /** Formats a spread as `median [min–max]`. */
 export const formatSpread = ({median: middle, min, max}: Spread): string =>
