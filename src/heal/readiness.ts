@@ -49,6 +49,8 @@ export class ClusterReadiness {
 	readonly #roundLock = pLimit(1);
 	/** The round of requests that is queued after the running one. */
 	#next: Promise<void> | undefined;
+	/** The node that has most recently reported that it is not ready. */
+	#lastBusy: NodeUuid | undefined;
 
 	constructor(node: ControllerState, members: () => readonly Member[]) {
 		this.#node = node;
@@ -89,7 +91,10 @@ export class ClusterReadiness {
 		const responsive = this.#members().filter(({answers}) => answers === true);
 		const others = new Set([...set.servers, ...responsive].map(({uuid}) => uuid));
 		others.delete(this.#node.self);
-		await Promise.all([...others].map(async peer => this.#checkPeer(peer, {kind: 'locks', set})));
+		// A failed check is repeated every second. Requests to all nodes would then delay the one node that is not ready.
+		const isFirst = (peer: NodeUuid): boolean => hasServer(set, peer) || peer === this.#lastBusy;
+		for (const peers of [[...others].filter(isFirst), [...others].filter(peer => !isFirst(peer))])
+			await Promise.all(peers.map(async peer => this.#checkPeer(peer, {kind: 'locks', set})));
 	}
 
 	/** Returns whether the peer responded. */
@@ -98,8 +103,9 @@ export class ClusterReadiness {
 			await this.#node.ports.peers.post(peer, request);
 			return true;
 		} catch (error) {
-			if (getErrorCode(error) === 'HEKAFS_BUSY') throw error;
-			return false;
+			if (getErrorCode(error) !== 'HEKAFS_BUSY') return false;
+			this.#lastBusy = peer;
+			throw error;
 		}
 	}
 }

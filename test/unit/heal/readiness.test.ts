@@ -63,9 +63,20 @@ for (const down of [[], [1], [1, 2, 3]])
 test('gives a caller that arrives during a round the result of the next round', async t => {
 	const {state, require} = makeCluster();
 	const first = require(20);
-	// Wait until the server has sent its requests.
+	// Wait until the server has sent its first requests.
 	while (state.requests < 2) await tick();
-	const before = state.requests;
 	await Promise.all([first, require(21)]);
-	t.is(state.requests - before, 1 + NODES - 1);
+	t.is(state.requests, 2 * NODES);
 });
+
+for (const busy of [2, 40])
+	test(`repeats a check without asking all clients while node ${busy} is not ready`, async t => {
+		const {state, require} = makeCluster();
+		state.withoutLocks.add(busy);
+		await t.throwsAsync(require(1));
+		state.requests = 0;
+		await t.throwsAsync(require(1));
+		t.true(state.requests <= 3, `${state.requests}`);
+		state.withoutLocks = new Set([41]);
+		await t.throwsAsync(require(1), {code: 'HEKAFS_BUSY'});
+	});
