@@ -226,8 +226,8 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 const MAX_UNSTAGGERED_PEERS = 7;
 /** By this time a server set change is usually over, and each server has counted the pending heals. */
 const FIRST_DELAY_MS = 10_000;
-/** Roughly the CPU time that one switchover takes. */
-const STAGGER_MS = 1000;
+/** About twice the CPU time of one switchover. With less, they accumulate on nodes that share a machine. */
+const STAGGER_MS = 2000;
 
 /**
  * Has all nodes start the next mount's thread now, instead of while writers wait. A node that misses this starts it
