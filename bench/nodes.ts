@@ -258,18 +258,14 @@ const measureChanges = async (
 };
 
 /**
- * Gives the config servers precedence on the CPUs, as if they were machines of their own. With an equal share, the bricks
- * miss the probes of all clients, whose remounts then keep the machine saturated. A restarted brick has a new session.
+ * Lets these nodes yield the CPUs to the config servers and the writer, as if those were machines of their own. With an
+ * equal share, each would get a fiftieth of the machine whenever the idle nodes have work.
  */
-const prioritize = (servers: readonly Host[]): Disposable => {
-	const update = (): void =>
-		setNice(
-			servers.flatMap(host => host.processes().map(({outsidePid}) => outsidePid)),
-			-15,
-		);
-	const timer = setInterval(update, 5000);
-	return {[Symbol.dispose]: () => clearInterval(timer)};
-};
+const lowerPriority = (hosts: readonly Host[]): void =>
+	setNice(
+		hosts.flatMap(host => host.processes().map(({outsidePid}) => outsidePid)),
+		10,
+	);
 
 const {values} = parseArgs({
 	options: {
@@ -291,7 +287,7 @@ else {
 		if (control !== undefined) await bootstrapCluster(control);
 		await using cluster = await startCluster(count);
 		const {hosts} = cluster.lab;
-		using _priority = prioritize(hosts.slice(0, SERVERS).concat(control?.lab.hosts.slice(0, SERVERS) ?? []));
+		lowerPriority(hosts.slice(SERVERS, -1));
 		await delay(IDLE_MS);
 		const waiting = await measureCosts(hosts, Number(values.seconds));
 		const joins = await bootstrapCluster(cluster, Number(values.joins));
