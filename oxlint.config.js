@@ -76,7 +76,17 @@ const HOMES = {
 	msgpackr: ['store/history', 'store/journal'],
 	'p-limit': ['cluster', 'repair', 'heal', 'overlay/plugins', 'store', 'membership/keys'],
 	'prom-client': ['cluster/api/metrics.ts'],
-	zod: ['cli', 'daemon', 'cluster', 'repair', 'heal', 'store/history', 'store/journal', 'membership'],
+	zod: [
+		'cli',
+		'daemon',
+		'cluster',
+		'repair',
+		'discovery',
+		'heal',
+		'store/history',
+		'store/journal',
+		'membership',
+	],
 };
 
 const importsOnly = (files, allowed, message) => ({

@@ -215,6 +215,7 @@ export class Components {
 			glusterdProblem: () => this.#machine.checkGlusterd(),
 			peerPort: settings.peerPort,
 			glusterdDirectory: settings.glusterdDir,
+			stateDirectory: settings.state,
 			filesystemId: () => this.node.state?.filesystemId,
 			servers: (): readonly Server[] => this.node.state?.set.servers ?? [],
 			steady: () => this.loop.isSteady,

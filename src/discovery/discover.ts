@@ -13,6 +13,7 @@ import {
 	type PollTarget,
 } from './peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS, type ProgramOutput} from './peer-status.ts';
+import {type PeerNames, withRecordedName} from './peer-names.ts';
 
 const debug = createDebug('hekafs:discovery');
 
@@ -46,6 +47,8 @@ export interface DiscoverOptions {
 	readonly pool?: PeerPollOptions['pool'];
 	/** Why glusterd's peers must be ignored; undefined if they apply. */
 	readonly glusterdProblem?: string | undefined;
+	/** The name to list first for each member. */
+	readonly names?: PeerNames;
 	/** Replaces `pollPeer` in tests. */
 	readonly poll?: ((peer: PollTarget, options: PeerPollOptions) => Promise<PeerAnswer>) | undefined;
 }
@@ -67,7 +70,12 @@ const parseCache = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>
 
 /** Lists the other nodes with `gluster peer status`. Never rejects; a failure is returned in `problem`. */
 export const findMembers = async (
-	{run, self, glusterdProblem}: Pick<DiscoverOptions, 'run' | 'self' | 'glusterdProblem'>,
+	{
+		run,
+		self,
+		glusterdProblem,
+		names = {},
+	}: Pick<DiscoverOptions, 'names' | 'run' | 'self' | 'glusterdProblem'>,
 	signal: AbortSignal,
 ): Promise<Omit<DiscoveryResult, 'answers' | 'others'>> => {
 	const unknown = (problem: string) => ({members: null, problem, unidentified: []});
@@ -77,7 +85,7 @@ export const findMembers = async (
 		const status = parseCache.get(output) ?? parsePeerStatus(output);
 		parseCache.set(output, status);
 		if (status.kind === 'problem') return unknown(status.problem);
-		const members = status.members.filter(m => m.uuid !== self);
+		const members = status.members.filter(m => m.uuid !== self).map(m => withRecordedName(m, names));
 		return {members, problem: undefined, unidentified: status.unidentified};
 	} catch (error) {
 		return unknown(innermostMessage(error));

@@ -32,6 +32,7 @@ import {HekafsError} from '../system/errors.ts';
 import {ConnectionPool} from '../membership/keys/connection-pool.ts';
 import {type Credentials} from '../membership/keys/key-store.ts';
 import {setCoalescedTimeout} from '../system/util/repeat.ts';
+import {PeerNameStore, withRecordedName, collectNames, type PeerNames} from './peer-names.ts';
 
 export interface DiscoveryLoopOptions {
 	readonly self: NodeUuid;
@@ -44,6 +45,8 @@ export interface DiscoveryLoopOptions {
 	readonly glusterdProblem: () => Reason | undefined;
 	/** Usually /var/lib/glusterd. */
 	readonly glusterdDirectory: string;
+	/** hekafsd's `--state`. */
+	readonly stateDirectory: string;
 	/** Port of the other nodes' hekafsd. */
 	readonly peerPort: number;
 	/** The filesystem that this node belongs to. */
@@ -90,6 +93,7 @@ type Output = Awaited<ReturnType<typeof run>>;
 export class DiscoveryLoop {
 	readonly #options: DiscoveryLoopOptions;
 	readonly #pool: ConnectionPool;
+	readonly #nameStore: PeerNameStore;
 	/** The latest poll result for each other node. */
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
 	/** The results of polls that began while this node's keyring did not list the polled node. */
@@ -120,6 +124,7 @@ export class DiscoveryLoop {
 	constructor(options: DiscoveryLoopOptions) {
 		this.#options = options;
 		this.#pool = new ConnectionPool(options.credentials);
+		this.#nameStore = new PeerNameStore(options.stateDirectory);
 	}
 
 	/**
@@ -236,6 +241,16 @@ export class DiscoveryLoop {
 	/** Like `members`, but with the addresses that glusterd has. */
 	listedMembers(): readonly Member[] {
 		return this.#members;
+	}
+
+	/** The names that this node uses for the members, and a member's name for this node. */
+	listNames(): PeerNames {
+		return {...collectNames(this.reports().flatMap(({members}) => members)), ...this.#nameStore.names};
+	}
+
+	/** Adopts another node's `listNames` when this node joins. A name applies only if the local glusterd lists it. */
+	adoptNames(names: PeerNames): void {
+		this.#nameStore.record(names);
 	}
 
 	/** The reports of the nodes that responded to their latest poll. */
@@ -411,6 +426,7 @@ export class DiscoveryLoop {
 				credentials,
 				port: peerPort,
 				...round,
+				names: this.#nameStore.names,
 				glusterdProblem,
 				fallbackTargets: this.#listFallbackTargets(),
 				extraTargets: [
@@ -457,9 +473,20 @@ export class DiscoveryLoop {
 				answer === undefined || (this.#answersBeforeJoin.has(answer) && this.#isOutdated(member.uuid));
 			return isUnknown ? member : {...member, answers: answer.kind === 'report'};
 		});
-		if (this.#members.length > 0) this.#lastPeers = this.#members;
+		if (this.#members.length > 0) {
+			this.#lastPeers = this.#members;
+			this.#recordNames();
+		}
 		this.#clusterView = undefined;
 		return discovery;
+	}
+
+	/** Fixes the name of each member that has joined. Until this node has a filesystem, the adopted names apply. */
+	#recordNames(): void {
+		if (this.#options.filesystemId() === undefined) return;
+		// Rounds can overlap, so this one may have begun before a name was recorded.
+		const members = this.#members.map(member => withRecordedName(member, this.#nameStore.names));
+		this.#nameStore.record(collectNames(members.filter(({uuid}) => this.#hasJoined(uuid))));
 	}
 
 	/** Runs `gluster peer status` or returns its cached output. Failures are not cached. */

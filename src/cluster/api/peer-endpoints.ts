@@ -122,7 +122,11 @@ export const PEER_ENDPOINTS = {
 		kind: 'enrollment',
 		handler: 'trust.admit',
 		request: z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema}),
-		reply: z.object({records: keyRecordsSchema.readonly()}),
+		// Version 0.3.0 sends no names.
+		reply: z.object({
+			records: keyRecordsSchema.readonly(),
+			names: z.record(z.string(), addressSchema).optional(),
+		}),
 	},
 	/** The peers that this node's glusterd lists now. */
 	'/v1/peer/pool': {handler: 'trust.pool', reply: z.object({peers: z.array(nodeUuidSchema).readonly()})},

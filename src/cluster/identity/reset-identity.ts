@@ -8,6 +8,7 @@ import {setBrickAside} from '../../gluster/brick-directory.ts';
 import {type NodeStateStore} from '../../heal/node-state-store.ts';
 import {replaceFile} from '../../system/util/replace-file.ts';
 import {MACHINE_FILE} from './record.ts';
+import {PEER_NAMES_FILE} from '../../discovery/peer-names.ts';
 
 const REQUEST_FILE = 'reset-identity';
 
@@ -18,6 +19,7 @@ const ARCHIVED = [
 	'keyring.json',
 	'node-uuid',
 	MACHINE_FILE,
+	PEER_NAMES_FILE,
 	'brick-clocks.json',
 	'scrub.json',
 	'journal.json',

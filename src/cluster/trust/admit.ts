@@ -190,5 +190,5 @@ export const admit = async (
 	if (errors.has(addKey)) throw errors.get(addKey);
 	await node.ports.atStep?.('admit:committed');
 	await batches.distribute(request.node);
-	return {records: keys.keyring.records};
+	return {records: keys.keyring.records, names: context.discovery.listNames()};
 };

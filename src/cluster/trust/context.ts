@@ -17,7 +17,7 @@ export interface TrustContext {
 	readonly keys: KeyStore;
 	readonly discovery: Pick<
 		DiscoveryLoop,
-		'listAddresses' | 'pollAll' | 'pollNodes' | 'listPeers' | 'refresh'
+		'adoptNames' | 'listNames' | 'listAddresses' | 'pollAll' | 'pollNodes' | 'listPeers' | 'refresh'
 	>;
 	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendPinned' | 'syncKeyring'>;
 }

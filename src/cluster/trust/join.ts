@@ -11,6 +11,7 @@ import {NEW_TOKEN_REMEDY, parseToken, type TokenClaims} from '../../membership/j
 import {Keyring} from '../../membership/keyring.ts';
 import {sleep} from '../../system/util/wait.ts';
 import {displayName, otherMembers, localNodeName, type TrustContext} from './context.ts';
+import {type PeerReply} from '../api/peer-endpoints.ts';
 
 /** Longer than the issuer's own limit for handling the request, which includes waits for unresponsive members. */
 const REQUEST_TIMEOUT_MS = 65_000;
@@ -54,12 +55,12 @@ const abandonFilesystem = async (context: TrustContext, check: () => Promise<voi
 	}
 };
 
-/** @returns The issuer's keyring, which includes this node's key. */
+/** @returns The issuer's keyring, which includes this node's key, and its names for the members. */
 const requestAdmission = async (
 	context: TrustContext,
 	token: string,
 	claims: TokenClaims,
-): Promise<Keyring> => {
+): Promise<PeerReply<'/v1/peer/join'>> => {
 	const {node, keys, discovery, peers} = context;
 	const name = localNodeName(node.self);
 	if (!(await discovery.listPeers()).includes(claims.issuer))
@@ -76,11 +77,10 @@ const requestAdmission = async (
 		`${displayName(context, claims.issuer)} does not hold the key that issued the token; it may have rotated its key since`,
 		{remedy: NEW_TOKEN_REMEDY},
 	);
-	const send = async (): Promise<Keyring> => {
+	const send = async () => {
 		const pin = (fingerprint: string) => (fingerprint === claims.fingerprint ? undefined : wrongKey);
 		const body = {token, node: node.self, name};
-		const reply = await peers.sendPinned(claims.issuer, pin, '/v1/peer/join', body, REQUEST_TIMEOUT_MS);
-		return new Keyring(reply.records);
+		return peers.sendPinned(claims.issuer, pin, '/v1/peer/join', body, REQUEST_TIMEOUT_MS);
 	};
 	try {
 		return await send();
@@ -137,12 +137,16 @@ export const join = async (
 		abandon ? undefined : requireUnused(context, claims);
 	if (hasOtherFilesystem()) await requireDispensable();
 	caller.progress('Requesting admission');
-	const received = await retryWhileBusy(node, caller, async () => requestAdmission(context, token, claims));
+	const {records, names = {}} = await retryWhileBusy(node, caller, async () =>
+		requestAdmission(context, token, claims),
+	);
+	const received = new Keyring(records);
 	await node.ports.atStep?.('join:admitted');
 	const install = async (): Promise<void> => {
 		// Before the keyring: members that saw a second filesystem on this node would refuse writes.
 		if (hasOtherFilesystem()) await abandonFilesystem(context, requireDispensable);
 		await node.ports.atStep?.('join:prepared');
+		if (node.state === undefined) discovery.adoptNames(names);
 		await keys.commit(keyring => received.merge(keyring.records));
 	};
 	// A node without a filesystem of its own need not wait for the control loop, which may be busy trying to mount.
