@@ -4,6 +4,7 @@ import {isIP} from 'node:net';
 import {HekafsError} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type StatusReport} from '../membership/report.ts';
+import {normalizeAddress} from '../membership/address.ts';
 
 /** Minimum length of a UUID prefix. Shorter input such as `a` or `10` would match too many UUIDs. */
 const MIN_PREFIX = 4;
@@ -83,7 +84,8 @@ export const findNode = async (text: string, report: KnownNodes): Promise<NodeUu
 	];
 	for (const name of new Set(names)) {
 		const resolved = await lookup(name, {all: true}).catch(() => []);
-		if (resolved.some(({address}) => address === text)) return resolveNode(name, report);
+		if (resolved.some(({address}) => normalizeAddress(address) === normalizeAddress(text)))
+			return resolveNode(name, report);
 	}
 	return resolveNode(text, report);
 };

@@ -29,7 +29,7 @@ import {groupBy} from '../system/util/group-by.ts';
 import {createPauseHook} from '../system/util/pause-point.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {notJoinedReason} from '../cluster/trust/context.ts';
-import {chooseOwnAddress} from './identity.ts';
+import {chooseOwnAddress, determineFamily} from './identity.ts';
 import {createBrickReceiver, createInspectSender, createSeedDownload} from '../cluster/seeds.ts';
 
 /** What exists before the parts are created. */
@@ -88,6 +88,7 @@ export class Components {
 			...systemClock,
 		}));
 		this.#machine = new MachineService({
+			family: gluster.family,
 			node,
 			keys,
 			discovery,
@@ -237,6 +238,7 @@ export class Components {
 			brickDirectory: settings.brickDir,
 			retiredDirectory: getRetiredDirectory(settings.state),
 			brickPort: settings.brickPort,
+			family: determineFamily(settings),
 			addressOf: peer => this.discovery.listAddresses(peer)[0],
 			keys,
 		});

@@ -269,7 +269,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	reloader.setDaemon(daemon);
 	let reason = await Promise.race([signalled, daemon.closed]);
 	while (reason === 'renamed') {
-		writeToStderr('hekafsd: this node has a new UUID; restarting to use it\n');
+		writeToStderr('hekafsd: this node has a new UUID or address family; restarting to use it\n');
 		crashTakeover.stop();
 		await daemon.stop();
 		daemon = await startDaemon(config, reloader, onMounted);

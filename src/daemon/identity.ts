@@ -18,6 +18,7 @@ import {hasServer} from '../membership/server-set.ts';
 import {run} from '../system/subprocess/command.ts';
 import {repeat, type RepeatSchedule} from '../system/util/repeat.ts';
 import {type DaemonConfig} from './settings/config.ts';
+import {type AddressFamily, readAddressFamily} from '../gluster/address-family.ts';
 
 /** Makes glusterd generate its UUID, if it has none yet. */
 const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];
@@ -65,19 +66,32 @@ export const determineNodeUuid = async (
 	);
 };
 
-/** Polls for a reason to restart with another UUID. */
+/** Reads the address family with which hekafsd would start now. A local backend does not depend on glusterd. */
+export const determineFamily = ({backend, listen}: DaemonConfig): AddressFamily =>
+	backend.kind === 'gluster' ? readAddressFamily(listen.host) : 'inet';
+
+/** Polls for a reason to restart with another UUID or address family. */
 export class UuidWatcher {
-	/** Resolves when `hfs_config reset-identity` has run, or when glusterd's UUID differs and this node may follow it. */
+	/** Resolves when `hfs_config reset-identity` has run, or when glusterd's UUID or family differs and this node may follow it. */
 	readonly changed: Promise<'renamed'>;
 	readonly #stopPolling: () => void;
 
-	/** @param isBound Whether the node must retain its UUID. */
-	constructor(config: IdentitySources, self: NodeUuid, isBound: () => boolean) {
+	/**
+	 * @param isBound Whether the node must retain its UUID. It is then in use, and only the admin may restart it.
+	 * @param hasNewFamily Whether glusterd.vol has changed, typically between the installation and the join.
+	 */
+	constructor(
+		config: IdentitySources,
+		self: NodeUuid,
+		isBound: () => boolean,
+		hasNewFamily = (): boolean => false,
+	) {
 		let notify: (reason: 'renamed') => void;
 		this.changed = new Promise(resolve => (notify = resolve));
 		const poll = async (): Promise<void> => {
 			if (isIdentityResetRequested(config.state)) notify('renamed');
 			if (isBound()) return;
+			if (hasNewFamily()) notify('renamed');
 			const uuid = await getGlusterdUuid(config).catch(() => undefined);
 			if (uuid !== undefined && uuid !== self && !isBound()) notify('renamed');
 		};

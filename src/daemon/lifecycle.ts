@@ -24,7 +24,7 @@ import {Components} from './compose.ts';
 import {DaemonListener} from './listener.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {pollUntil} from '../system/util/wait.ts';
-import {determineNodeUuid, UuidWatcher} from './identity.ts';
+import {determineFamily, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createStderrLogger} from './log-line.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
@@ -57,7 +57,7 @@ export interface Daemon {
 	 */
 	suspend(save: (handover: DaemonHandover) => void): Promise<() => Promise<void>>;
 	/**
-	 * Resolves when the overlay ends by itself, or with 'renamed' when the node's UUID changed and the daemon must
+	 * Resolves when the overlay ends by itself, or with 'renamed' when the node's UUID or family changed and the daemon must
 	 * restart.
 	 */
 	readonly closed: Promise<'unmounted' | 'aborted' | 'failed' | 'renamed'>;
@@ -318,6 +318,7 @@ export const startDaemon = async (
 		config,
 		self,
 		() => node.state?.brick != null || findBoundUuid(node.state, keys) !== undefined,
+		() => determineFamily(config) !== gluster.family,
 	);
 	return {
 		closed: Promise.race([overlay.closed, identity.changed]),

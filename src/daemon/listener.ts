@@ -17,11 +17,12 @@ export class DaemonListener {
 	#retrying: Promise<void> | undefined;
 	#isStopping = false;
 
-	constructor(config: DaemonConfig, keys: KeyStore, {node, cluster}: Components) {
+	constructor(config: DaemonConfig, keys: KeyStore, {node, cluster, gluster}: Components) {
 		this.#log = node.ports.log;
 		this.#options = {
 			...cluster.handlers,
-			tcp: config.listen,
+			// Node.js clears IPV6_V6ONLY, so `::` includes IPv4 whatever net.ipv6.bindv6only says.
+			tcp: {...config.listen, host: config.listen.host || (gluster.family === 'inet6' ? '::' : '0.0.0.0')},
 			socketPath: config.controlSocket,
 			credentials: keys,
 			onPortInUse: problem => {

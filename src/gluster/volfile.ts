@@ -2,9 +2,10 @@
 import {isIPv6} from 'node:net';
 import {HekafsError} from '../system/errors.ts';
 import {type TlsFiles} from '../membership/keys/key-store.ts';
-import {isAddress, isPort} from '../membership/address.ts';
+import {isAddress, isPort, normalizeAddress} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {type AddressFamily} from './address-family.ts';
 
 /**
  * Returns the name of a server's client translator, which also names its changelog xattr, `trusted.afr.cfs-<uuid>`.
@@ -117,17 +118,15 @@ export interface BrickVolfileOptions {
 	 */
 	readonly brickDirectory: string;
 	readonly port: number;
-	/** All addresses when absent. */
-	readonly bindAddress?: string | undefined;
+	/** The brick listens on all addresses of this family. Default: `inet`. */
+	readonly family?: AddressFamily;
 	readonly tls: TlsFiles;
 }
 
 const validateBrickOptions = (options: BrickVolfileOptions): string | undefined => {
-	const {brickDirectory, port, bindAddress} = options;
+	const {brickDirectory, port} = options;
 	if (!brickDirectory.startsWith('/')) return `not an absolute path: ${JSON.stringify(brickDirectory)}`;
 	if (!isPort(port)) return `invalid port: ${port}`;
-	if (bindAddress !== undefined && !isAddress(bindAddress))
-		return `invalid address: ${JSON.stringify(bindAddress)}`;
 	return undefined;
 };
 
@@ -139,7 +138,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 	const problem = validateBrickOptions(options);
 	if (problem !== undefined)
 		throw new HekafsError('HEKAFS_STATE_INVALID', `cannot generate the brick's volfile: ${problem}`);
-	const {set, brickDirectory, port, bindAddress} = options;
+	const {set, brickDirectory, port, family = 'inet'} = options;
 	const exported = exportName(set);
 	const translators: readonly Translator[] = [
 		{
@@ -195,8 +194,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			type: 'protocol/server',
 			options: {
 				'transport-type': 'tcp',
-				'transport.address-family': bindAddress !== undefined && isIPv6(bindAddress) ? 'inet6' : 'inet',
-				...(bindAddress === undefined ? {} : {'transport.socket.bind-address': bindAddress}),
+				'transport.address-family': family,
 				'transport.socket.listen-port': port,
 				...transportOptions(options.tls, options.tls.members),
 				// Clients are authorized by certificate, not by address.
@@ -224,8 +222,10 @@ const HEAL_THREADS = 4;
 /** Options for all client volfiles: the mount, the self-heal daemon, glfsheal and single-brick mounts. */
 interface ClientVolfileOptions {
 	readonly set: ServerSet;
-	/** Overrides a server's `address`. A server reaches its own brick at 127.0.0.1. */
+	/** Overrides a server's `address`. A server reaches its own brick on loopback. */
 	readonly addressOf?: ((server: Server) => string) | undefined;
+	/** Whether names resolve to IPv4 addresses only (`inet`, the default), or to all. */
+	readonly family?: AddressFamily;
 	readonly pingTimeoutS?: number | undefined;
 	/**
 	 * Restricts the graph to these servers. Only for counting heals, where an unresponsive server delays glfsheal by 10
@@ -238,10 +238,17 @@ interface ClientVolfileOptions {
 }
 
 const buildClientTranslator = (
-	{set, under = set, addressOf = s => s.address, pingTimeoutS = PING_TIMEOUT_S, tls}: ClientVolfileOptions,
+	{
+		set,
+		under = set,
+		addressOf = s => s.address,
+		pingTimeoutS = PING_TIMEOUT_S,
+		family = 'inet',
+		tls,
+	}: ClientVolfileOptions,
 	server: Server,
 ): Translator => {
-	const address = addressOf(server);
+	const address = normalizeAddress(addressOf(server));
 	if (!isAddress(address))
 		throw new HekafsError(
 			'HEKAFS_STATE_INVALID',
@@ -252,7 +259,8 @@ const buildClientTranslator = (
 		type: 'protocol/client',
 		options: {
 			'transport-type': 'tcp',
-			'transport.address-family': isIPv6(address) ? 'inet6' : 'inet',
+			// Without a family, GlusterFS tries each address of a name in turn, 3 s apart. `inet6` would exclude IPv4.
+			...(family === 'inet' && {'transport.address-family': isIPv6(address) ? 'inet6' : 'inet'}),
 			'remote-host': address,
 			'remote-port': server.port,
 			'remote-subvolume': exportName(under),

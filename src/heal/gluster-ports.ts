@@ -28,19 +28,21 @@ import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
-import {findDaemonWithVolfile} from '../gluster/daemon.ts';
+import {findDaemonWithVolfile, getVolfilePath} from '../gluster/daemon.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {type BrickPort, type GenerationMount, type HealSummary, type MountPort} from './ports.ts';
 import {HekafsError} from '../system/errors.ts';
 import {formatRollbackStamp} from '../membership/rollback-stamp.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
-import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {type Server, type ServerSet, computeSetId, hasServer} from '../membership/server-set.ts';
 import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
-import {isBrickReachable} from '../membership/keys/brick-probe.ts';
+import {probeBrick} from '../membership/keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../membership/keys/key-store.ts';
 import {pollUntil} from '../system/util/wait.ts';
 import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
+import {type AddressFamily, findBrickLoopback} from '../gluster/address-family.ts';
+import {isAddress} from '../membership/address.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;
@@ -54,6 +56,7 @@ export interface GlusterPortsOptions {
 	readonly joinedPort: () => number | undefined;
 	/** A member's name according to the local glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
+	readonly family: AddressFamily;
 	readonly keys: KeyStore;
 }
 
@@ -104,18 +107,29 @@ export class GlusterPorts implements MountPort, BrickPort {
 	#unstartedCopy: string | undefined;
 	/** Caches the brick's volfile, which the controller compares with the running brick's volfile every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
+	readonly #loopback: string;
+	/** The IP address at which each brick last accepted a connection. */
+	readonly #reachedIps = new Map<NodeUuid, string>();
 
 	constructor(options: GlusterPortsOptions) {
 		this.#options = options;
+		this.#loopback = findBrickLoopback(options.family);
 	}
 
 	/**
-	 * Returns the address at which to reach a server. The local brick is at 127.0.0.1, which needs no name resolution.
+	 * Returns the address at which to reach a server. The local brick is on loopback, which needs no name resolution.
 	 * Other servers are reached by glusterd's current name for them, or by the recorded address if glusterd does not
 	 * know them.
 	 */
 	readonly addressOf = ({uuid, address}: Server): string =>
-		uuid === this.#options.self ? '127.0.0.1' : (this.#options.addressOf(uuid) ?? address);
+		uuid === this.#options.self ? this.#loopback : (this.#options.addressOf(uuid) ?? address);
+
+	/**
+	 * Like `addressOf`, for a short-lived client of the servers that `reachable` has just listed. Such a client would
+	 * give up after the first address of a name, on which the brick may not listen.
+	 */
+	readonly reachedAddressOf = (server: Server): string =>
+		(this.family === 'inet6' ? this.#reachedIps.get(server.uuid) : undefined) ?? this.addressOf(server);
 
 	/**
 	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine. Never
@@ -131,16 +145,22 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async #canConnect(server: Server, timeoutMs: number): Promise<boolean> {
 		const {keys: credentials, self} = this.#options;
 		const endpoint = {address: this.addressOf(server), port: server.port};
-		return isBrickReachable(endpoint, server.uuid, {credentials, self}, timeoutMs);
+		const ip = await probeBrick(endpoint, server.uuid, {credentials, self}, timeoutMs);
+		if (ip !== undefined && isAddress(ip)) this.#reachedIps.set(server.uuid, ip);
+		return ip !== undefined;
 	}
 
 	/** Generates this node's client volfile for a server set, which `hfs_config volfile` also prints. */
 	volfile(set: ServerSet): string {
-		return clientVolfile({set, addressOf: this.addressOf, tls: this.tls});
+		return clientVolfile({set, addressOf: this.addressOf, family: this.family, tls: this.tls});
 	}
 
 	get tls(): TlsFiles {
 		return this.#options.keys.files;
+	}
+
+	get family(): AddressFamily {
+		return this.#options.family;
 	}
 
 	get port(): number {
@@ -159,7 +179,12 @@ export class GlusterPorts implements MountPort, BrickPort {
 	 */
 	async find(set: ServerSet, generation: Generation, isExact: boolean): Promise<GenerationMount | undefined> {
 		this.#generation = Math.max(this.#generation, generation);
-		const mount = await findGeneration(this.#mountOptions(set, generation), isExact);
+		const options = this.#mountOptions(set, generation);
+		// After a change of the family, the mount may be unable to reach the local brick.
+		const isCutOff =
+			hasServer(set, this.#options.self) &&
+			!readFileOrEmpty(getVolfilePath(options)).includes(` remote-host ${this.#loopback}\n`);
+		const mount = await findGeneration(options, isExact || isCutOff);
 		return mount && {...this.#wrapMount(set, generation, mount), addresses: this.#listAddresses(set)};
 	}
 
@@ -302,7 +327,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	async startSelfHeal(set: ServerSet, under: ServerSet = set): Promise<void> {
 		await startShd({
-			volfile: shdVolfile({set, under, addressOf: this.addressOf, tls: this.tls}),
+			volfile: shdVolfile({set, under, addressOf: this.addressOf, family: this.family, tls: this.tls}),
 			runDirectory: this.#options.runDirectory,
 			logFile: path.join(this.#options.logDirectory, 'self-heal.log'),
 		});
@@ -375,7 +400,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		if (only.size === 0)
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'cannot count pending heals: no brick is reachable');
 		const {pending, splitBrain, bricks} = await countHeals({
-			volfile: countingVolfile({set, under, addressOf: this.addressOf, only, tls: this.tls}),
+			volfile: countingVolfile({set, under, addressOf: this.reachedAddressOf, only, tls: this.tls}),
 			tmpDirectory: this.#options.runDirectory,
 		});
 		if (pending === null || splitBrain === null)
@@ -387,7 +412,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 	#brickOptions(set: ServerSet, directory: string): BrickOptions {
 		const {self, brickPort, joinedPort, runDirectory, logDirectory} = this.#options;
 		const port = joinedPort() ?? brickPort;
-		const options = {set, self, brickDirectory: directory, port, tls: this.tls};
+		const options = {set, self, brickDirectory: directory, port, family: this.family, tls: this.tls};
 		const key = JSON.stringify(options);
 		if (this.#volfile?.key !== key) this.#volfile = {key, text: brickVolfile(options)};
 		return {

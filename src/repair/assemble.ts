@@ -71,8 +71,9 @@ const createDiskMonitors = ({
 		areServersHealthy: () => loop.isSteady && discovery.clusterView().areServersHealthy === true,
 		isLinkFaulty: async server => {
 			const [name] = discovery.listAddresses(server);
-			// GlusterFS uses IPv4.
-			const found = name === undefined ? undefined : await lookup(name, 4).catch(() => undefined);
+			// The address that GlusterFS tries first.
+			const family = gluster.family === 'inet' ? 4 : 0;
+			const found = name === undefined ? undefined : await lookup(name, family).catch(() => undefined);
 			return found !== undefined && isLinkFaulty(found.address, settings.peerPort);
 		},
 		killBrick: async () => gluster.kill(),

@@ -13,7 +13,7 @@ import {
 } from '../../cluster/identity/glusterd-state.ts';
 import {poolDescriptionSchema} from '../../cluster/api/machine-protocol.ts';
 import {requestIdentityReset} from '../../cluster/identity/reset-identity.ts';
-import {isAddress} from '../../membership/address.ts';
+import {isAddress, isLocalOnly, normalizeAddress} from '../../membership/address.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {nodeUuidSchema} from '../../membership/schema.ts';
@@ -24,8 +24,6 @@ import {fetchStatus} from '../inspect/status.ts';
 
 /** hekafsd notices the request within 3 s, and then stops its mount and its brick. */
 const RESTART_SCHEDULE = {intervalMs: 250, timeoutMs: 90_000};
-
-const LOOPBACK = /^(127\.[\d.]+|0\.0\.0\.0|::1?|localhost)$/i;
 
 const printResult = ({terminal, json}: CommandContext, lines: readonly string[]): void => {
 	const text = lines.join('\n');
@@ -55,12 +53,15 @@ export const registerSetAddress: RegisterCommand = (program, context) => {
 		)
 		.action(
 			context.wrapAction(async (addresses: string[]) => {
-				const invalid = addresses.find(address => !isAddress(address) || LOOPBACK.test(address));
+				const invalid = addresses.find(address => !isAddress(address) || isLocalOnly(address));
 				if (invalid !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', `invalid address '${invalid}'`, {
-						remedy: 'Give a host name or an IP address at which all nodes reach the node, without a port.',
+						remedy:
+							'Give a host name or an IP address at which all nodes reach the node, without a port, brackets or a zone.',
 					});
-				const {health} = await runOperation(context, '/v1/set-address', {addresses: [...new Set(addresses)]});
+				const {health} = await runOperation(context, '/v1/set-address', {
+					addresses: [...new Set(addresses.map(normalizeAddress))],
+				});
 				return healthExitCode(health ?? 'healthy');
 			}),
 		);

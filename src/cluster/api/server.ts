@@ -25,6 +25,7 @@ import {acceptTls} from './accept-tls.ts';
 import {createRequestHandler} from './request-handler.ts';
 import {type RouteHandlers, buildRouteTable} from './routes.ts';
 import {listenOnUnixSocket} from './unix-socket.ts';
+import {formatHostPort} from '../../membership/address.ts';
 
 const debug = createDebug('hekafs:http');
 
@@ -103,14 +104,14 @@ export interface HttpServer extends AsyncDisposable {
 }
 
 const listenError = (error: unknown, host: string, port: number): HekafsError => {
-	const endpoint = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+	const endpoint = formatHostPort(host, port);
 	if (hasErrorCode(error, 'EACCES'))
 		return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${endpoint}`, {
 			remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
 		});
 	return new HekafsError('HEKAFS_USAGE', `cannot listen on ${endpoint}`, {
 		cause: error,
-		remedy: 'Pass an address of this machine with --listen ADDR:PORT, or 0.0.0.0 for all addresses.',
+		remedy: 'Pass an address of this machine with --listen ADDR:PORT, or :PORT for all addresses.',
 	});
 };
 

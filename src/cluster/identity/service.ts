@@ -25,10 +25,12 @@ import {
 import {type ControlRequest} from '../api/control-endpoints.ts';
 import {machineReasonFor} from './reasons.ts';
 import {setAddresses} from './set-address.ts';
+import {type AddressFamily} from '../../gluster/address-family.ts';
 
 export interface MachineServiceOptions extends TrustContext {
 	readonly discovery: DiscoveryLoop;
 	readonly peers: PeerClient;
+	readonly family: AddressFamily;
 	readonly config: {readonly state: string; readonly glusterdDir: string; readonly peerPort: number};
 	/** Called when this node is suspended or resumes. */
 	readonly onSuspensionChange: () => void;

@@ -1,6 +1,6 @@
 /** `hfs_config set-address`: records new addresses of members in the keyring. */
 import {lookup} from 'node:dns/promises';
-import {isIPv4} from 'node:net';
+import {isIPv4, isIPv6} from 'node:net';
 import {innermostMessage} from '../../discovery/peer-http.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type ControlResult} from '../api/control.ts';
@@ -10,10 +10,13 @@ import {displayName, distributeKeyring, otherMembers, type TrustContext} from '.
 import {type Identification, identifyEndpoint} from './identify.ts';
 import {type Locator} from './locator.ts';
 import {type Sighting} from '../api/machine-protocol.ts';
+import {type AddressFamily, GLUSTERD_VOLFILE} from '../../gluster/address-family.ts';
+import {isLocalOnly} from '../../membership/address.ts';
 
 export interface SetAddressContext extends TrustContext {
 	readonly locator: Pick<Locator, 'askMembers' | 'createClaim' | 'recordAddress'>;
 	readonly peerPort: number;
+	readonly family: AddressFamily;
 }
 
 const refusal = (text: string, remedy: string): HekafsError =>
@@ -36,7 +39,7 @@ const findOwner = async (
 	const owner = await identifyEndpoint({address, port}, keys).catch((error: unknown) => {
 		throw refusal(
 			`no member answers at ${address}: ${innermostMessage(error)}`,
-			`Check the address, and that hekafsd is running there and port ${port}/tcp is open.`,
+			`Check the address, and that hekafsd is running there and port ${port}/tcp is open.${isIPv6(address) ? ` IPv6 needs \`inet6\` in ${GLUSTERD_VOLFILE} there.` : ''}`,
 		);
 	});
 	if (owner.isDuplicate) throw cloneRefusal(address);
@@ -61,20 +64,29 @@ const requireReachable = async (
 };
 
 /**
- * Checks that other nodes can mount a brick at an address. GlusterFS traffic needs IPv4.
+ * Checks that other nodes can mount a brick at an address.
  * @param sightings Where other members reached the address. This node's own name may resolve to loopback here.
  * @throws HekafsError HEKAFS_REFUSED
  */
-export const requireBrickAddress = async (address: string, sightings: readonly Sighting[]): Promise<void> => {
-	const resolved = await lookup(address, {family: 4, all: true}).catch(() => []);
+export const requireBrickAddress = async (
+	address: string,
+	sightings: readonly Sighting[],
+	family: AddressFamily,
+): Promise<void> => {
+	const resolved = await lookup(address, {all: true}).catch(() => []);
 	const ips = [
 		...resolved.map(each => each.address),
 		...sightings.flatMap(each => (each.found === 'claimant' ? [each.ip] : [])),
-	];
-	if (!ips.some(ip => isIPv4(ip) && !/^(127|0)\./.test(ip)))
+	].filter(ip => !isLocalOnly(ip));
+	if (ips.length === 0)
 		throw refusal(
-			`a config server needs an IPv4 address other than loopback, and ${address} does not resolve to one`,
-			"Give the server's IPv4 address, or a name that resolves to it on all nodes.",
+			`a config server needs an address other than loopback or link-local, and ${address} does not resolve to one`,
+			"Give the server's IP address, or a name that resolves to it on all nodes.",
+		);
+	if (family === 'inet' && !ips.some(ip => isIPv4(ip)))
+		throw refusal(
+			`${address} needs IPv6, but this node uses only IPv4`,
+			`On every node, set \`option transport.address-family inet6\` in ${GLUSTERD_VOLFILE}, and restart glusterd and hekafsd.`,
 		);
 };
 
@@ -103,7 +115,7 @@ export const setAddresses = async (
 	const sightings = own === undefined ? [] : await requireReachable(context, own);
 	for (const [member, address] of assigned)
 		if (node.state !== undefined && hasServer(node.state.set, member))
-			await requireBrickAddress(address, member === node.self ? sightings : []);
+			await requireBrickAddress(address, member === node.self ? sightings : [], context.family);
 	await keys.commit(keyring =>
 		[...assigned]
 			.filter(([member, address]) => keyring.findAddress(member) !== address)

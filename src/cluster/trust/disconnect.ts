@@ -17,6 +17,7 @@ import {
 	parseEndpointPort,
 	shutDownSocket,
 	type TcpSocket,
+	isLoopbackEndpoint,
 } from '../../system/posix/tcp-sockets.ts';
 import {sleep} from '../../system/util/wait.ts';
 import {otherMembers, type TrustContext} from './context.ts';
@@ -24,8 +25,6 @@ import {otherMembers, type TrustContext} from './context.ts';
 /** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */
 const CLAIM_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
-
-const isLoopback = ({remote}: TcpSocket): boolean => remote.slice(0, -5).endsWith('7F');
 
 /** Lists root's connections from this node to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
 const listLocalConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
@@ -44,7 +43,7 @@ const listLocalConnections = (port: number, include: (socket: TcpSocket) => bool
  * server the same addresses denote other connections.
  */
 export const claimConnections = (port: number): readonly string[] =>
-	listLocalConnections(port, each => !isLoopback(each));
+	listLocalConnections(port, each => !isLoopbackEndpoint(each.remote));
 
 /** Changes whenever a key that a brick may have accepted stops being valid. */
 const hashRevocations = (keyring: Keyring): string => {

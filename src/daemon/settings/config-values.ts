@@ -5,11 +5,12 @@ import {isIP} from 'node:net';
 import {resolve} from 'node:path';
 import {type CommanderError, InvalidArgumentError} from 'commander';
 import {HekafsError} from '../../system/errors.ts';
+import {normalizeAddress} from '../../membership/address.ts';
 
 export type BackendConfig = {readonly kind: 'gluster'} | {readonly kind: 'local'; readonly directory: string};
 
 export interface ListenAddress {
-	/** An IP address (IPv6 without brackets) or a name. */
+	/** An IP address (IPv6 without brackets) or a name; empty for all addresses of the node's address family. */
 	readonly host: string;
 	readonly port: number;
 }
@@ -57,7 +58,7 @@ export const parsePort = (value: string): number => parsePortNumber(value, 1);
 
 const isHost = (text: string): boolean => isIP(text) !== 0 || NAME.test(text);
 
-/** Parses `ADDR:PORT`, `[IPV6]:PORT`, or `:PORT` for all IPv4 addresses. Port 0 selects any free port. */
+/** Parses `ADDR:PORT`, `[IPV6]:PORT`, or `:PORT` for all addresses. Port 0 selects any free port. */
 export const parseListen = (value: string): ListenAddress => {
 	const match = /^(?:\[([^\]]*)\]|([^:]*)):([0-9]*)$/.exec(value);
 	if (match === null)
@@ -65,15 +66,17 @@ export const parseListen = (value: string): ListenAddress => {
 	const [, bracketed, plain = '', port = ''] = match;
 	if (bracketed !== undefined && isIP(bracketed) !== 6)
 		throw new InvalidArgumentError('Expected an IPv6 address between the brackets.');
-	const host = bracketed ?? (plain === '' ? '0.0.0.0' : plain);
-	if (!isHost(host)) throw new InvalidArgumentError('Expected an IP address or a host name before the port.');
+	const host = bracketed ?? plain;
+	if (host !== '' && !isHost(host))
+		throw new InvalidArgumentError('Expected an IP address or a host name before the port.');
 	return {host, port: parsePortNumber(port, 0)};
 };
 
 /** Parses the name or address by which other nodes reach this one. The value is written into volfiles. */
 export const parseAddress = (value: string): string => {
-	if (!isHost(value)) throw new InvalidArgumentError('Expected an IP address or a host name.');
-	if (['0.0.0.0', '::'].includes(value))
+	if (!isHost(value) || value.includes('%'))
+		throw new InvalidArgumentError('Expected an IP address or a host name.');
+	if (['0.0.0.0', '::0'].includes(normalizeAddress(value)))
 		throw new InvalidArgumentError(
 			'Other nodes cannot reach a wildcard address; use the name or address of this node.',
 		);

@@ -152,7 +152,7 @@ const toMilliseconds = (seconds: number | undefined): number | undefined =>
 const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 	if (flags.foreground === true && flags.daemonize === true)
 		throw usageError('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
-	const listen = flags.listen ?? {host: '0.0.0.0', port: 8080};
+	const listen = flags.listen ?? {host: '', port: 8080};
 	const config: DaemonConfig = {
 		mountpoint: flags.mountpoint,
 		backend: flags.backend ?? {kind: 'gluster'},

@@ -90,7 +90,8 @@ const addLocationOptions = (command: Command): Command =>
 		.option('--log <dir>', 'directory for log files', parsePath, '/var/log/hekafs')
 		.option(
 			'--listen <addr:port>',
-			'address of the status page and the peer API (default: 0.0.0.0:8080)',
+			// A running hekafsd refuses to reload a version that shows another default.
+			'address of the status page and the peer API; unless ADDR is given, IPv6 is added if glusterd.vol sets inet6 (default: 0.0.0.0:8080)',
 			parseListen,
 		)
 		.option(

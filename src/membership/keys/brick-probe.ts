@@ -6,28 +6,28 @@ import {connectTls, type Endpoint} from './tls-client.ts';
 /**
  * Makes a TLS handshake with a brick and checks that it presents the server's key.
  * @param timeoutMs For name resolution, TCP connection and TLS handshake together.
- * @returns False if nothing accepts the connection, or if the listener does not hold the server's key. A listener that
+ * @returns The IP address that accepted the connection.
+ *   Undefined if nothing accepts the connection, or if the listener does not hold the server's key. A listener that
  *   is merely too slow to finish the handshake counts as reachable, because that is how a brick behaves under load.
  *   Never rejects.
  */
-export const isBrickReachable = async (
+export const probeBrick = async (
 	endpoint: Endpoint,
 	server: NodeUuid,
 	{credentials, self}: {readonly credentials: Credentials; readonly self: NodeUuid},
 	timeoutMs: number,
-): Promise<boolean> => {
+): Promise<string | undefined> => {
 	const timeout = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
-	let isConnected = false as boolean;
+	let ip: string | undefined;
 	try {
 		using connection = await connectTls(endpoint, credentials.key, timeout, {
-			onConnect: () => (isConnected = true),
+			onConnect: connected => (ip = connected),
 		});
 		const {fingerprint} = connection;
-		return (
-			server ===
-			(fingerprint === credentials.key.fingerprint ? self : credentials.keyring.findOwner(fingerprint))
-		);
+		const owner =
+			fingerprint === credentials.key.fingerprint ? self : credentials.keyring.findOwner(fingerprint);
+		return owner === server ? ip : undefined;
 	} catch {
-		return isConnected && timeout.aborted;
+		return timeout.aborted ? ip : undefined;
 	}
 };

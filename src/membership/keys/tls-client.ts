@@ -8,6 +8,7 @@ import {
 import {type Fingerprint, computeFingerprint} from '../keyring.ts';
 import {type NodeUuid} from '../ids.ts';
 import {type NodeKey} from './node-key.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
 
 export interface Endpoint {
 	/** Host name or IP address. */
@@ -46,8 +47,8 @@ export const isNotTls = (error: unknown): boolean =>
 	/^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH)/.test(String(error.code));
 
 interface ConnectOptions {
-	/** Called when the TCP connection is established, before the handshake. */
-	readonly onConnect?: () => void;
+	/** Called with the server's IP address when the TCP connection is established, before the handshake. */
+	readonly onConnect?: (ip: string) => void;
 	/** Receives the socket and the server's key on disposal, if a response has ended and the server accepts another request. */
 	readonly keep?: (socket: TLSSocket, fingerprint: Fingerprint) => void;
 }
@@ -87,6 +88,12 @@ export const wrapTlsSocket = (
 	};
 };
 
+/** A name with several addresses fails with an AggregateError that has no message. A refusal says most: the host is up. */
+const selectConnectError = (error: Error): Error => {
+	const errors = error instanceof AggregateError ? (error.errors as readonly Error[]) : [];
+	return errors.findLast(each => hasErrorCode(each, 'ECONNREFUSED')) ?? errors.at(-1) ?? error;
+};
+
 /**
  * Connects and presents this node's certificate.
  * @param signal Aborts the handshake and the request on the connection.
@@ -105,12 +112,14 @@ export const connectTls = async (
 		secureContext,
 		rejectUnauthorized: false,
 	});
-	socket.setNoDelay().once('connect', onConnect);
+	socket.setNoDelay().once('connect', () => onConnect(socket.remoteAddress ?? endpoint.address));
 	const abort = (): void => void socket.destroy(signal.reason as Error);
 	const unlink = (): void => signal.removeEventListener('abort', abort);
 	signal.addEventListener('abort', abort, {once: true});
 	socket.once('close', unlink).once('free', unlink);
-	await new Promise((resolve, reject) => socket.once('secureConnect', resolve).on('error', reject));
+	await new Promise((resolve, reject) =>
+		socket.once('secureConnect', resolve).on('error', (error: Error) => reject(selectConnectError(error))),
+	);
 	return wrapTlsSocket(socket, computeFingerprint(getPeerCertificate(socket) ?? ''), endpoint, signal, keep);
 };
 

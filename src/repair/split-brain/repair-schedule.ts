@@ -364,7 +364,7 @@ export const makeRepairSchedule = (
 		logDirectory: config.log,
 		staging,
 		getBrickDirectory: () => node.state?.brick?.directory,
-		addressOf: gluster.addressOf,
+		addressOf: gluster.reachedAddressOf,
 		reachable: gluster.reachable,
 		tls: gluster.tls,
 	});

@@ -9,7 +9,7 @@ import {bind, checked, syscallNumber} from './libc.ts';
 import {readFileOrEmpty} from './process-status.ts';
 
 export interface TcpSocket {
-	/** `ADDRESS:PORT` in the kernel's hexadecimal form, such as `0100007F:5E24`. */
+	/** `ADDRESS:PORT` in the kernel's hexadecimal form, such as `0100007F:5E24`. An IPv4 connection has that form on an IPv6 socket too. */
 	readonly local: string;
 	readonly remote: string;
 	readonly state: 'established' | 'listening' | 'other';
@@ -24,13 +24,30 @@ const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
 	'0A': 'listening',
 };
 
+/** The prefix `::ffff:` and the address `::1`, as a little-endian kernel prints them. */
+const MAPPED_PREFIX = /^0{16}FFFF0000/;
+const IPV6_LOOPBACK = /^0{24}01000000:/;
+
+/** Whether `TcpSocket.local` or `TcpSocket.remote` is an IPv4 endpoint. */
+export const isIpv4Endpoint = (endpoint: string): boolean => endpoint.indexOf(':') === 8;
+
+/** Whether `TcpSocket.local` or `TcpSocket.remote` is in 127.0.0.0/8 or at `::1`. */
+export const isLoopbackEndpoint = (endpoint: string): boolean =>
+	isIpv4Endpoint(endpoint) ? endpoint.includes('7F:') : IPV6_LOOPBACK.test(endpoint);
+
 /** Lists all IPv4 and IPv6 sockets in the network namespace of a process; none if the process is gone. */
 export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocket[] =>
 	['tcp', 'tcp6']
 		.flatMap(name => readFileOrEmpty(`/proc/${pid}/net/${name}`).trim().split('\n').slice(1))
 		.map(line => {
 			const [, local = '', remote = '', state = '', , , , uid, , inode] = line.trim().split(/\s+/);
-			return {local, remote, state: STATES[state] ?? 'other', uid: Number(uid), inode: Number(inode)};
+			return {
+				local: local.replace(MAPPED_PREFIX, ''),
+				remote: remote.replace(MAPPED_PREFIX, ''),
+				state: STATES[state] ?? 'other',
+				uid: Number(uid),
+				inode: Number(inode),
+			};
 		});
 
 /** Extracts the port from `TcpSocket.local` or `TcpSocket.remote`. */

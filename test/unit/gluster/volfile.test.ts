@@ -35,11 +35,9 @@ const local = (s: {uuid: string; address: string}): string =>
 	s.uuid === uuidOf(1) ? '127.0.0.1' : s.address;
 
 test('generates the brick volfile', t => matches(t, 'brick', brickVolfile(brick)));
-test('binds a brick to an IPv6 address', t =>
-	matches(t, 'brick-inet6', brickVolfile({...brick, bindAddress: '::1'})));
-test('binds a brick to an IPv4 address', t => {
-	const text = brickVolfile({...brick, bindAddress: '127.0.0.1'});
-	t.regex(text, /address-family inet\n {4}option transport.socket.bind-address 127.0.0.1\n/);
+test('with inet6, a brick listens on IPv6 and a client tries both families', t => {
+	t.regex(brickVolfile({...brick, family: 'inet6'}), /address-family inet6\n/);
+	t.notRegex(clientVolfile({tls, set, family: 'inet6'}), /address-family/);
 });
 test('generates the client volfile for three servers', t =>
 	matches(t, 'client', clientVolfile({tls, set, addressOf: local})));
@@ -49,8 +47,8 @@ test('generates the volfile of the self-heal daemon', t =>
 	matches(t, 'shd', shdVolfile({tls, set, addressOf: local})));
 
 test('connects to a server at an IPv6 address', t => {
-	const text = clientVolfile({tls, set: setOf(1, [2]), addressOf: () => 'fe80::2'});
-	t.regex(text, /address-family inet6\n {4}option remote-host fe80::2\n/);
+	const text = clientVolfile({tls, set: setOf(1, [2]), addressOf: () => 'fd00::'});
+	t.regex(text, /address-family inet6\n {4}option remote-host fd00::0\n/);
 });
 
 test('preserves the export name and changelog names when restricted to some servers', t => {
@@ -73,7 +71,6 @@ const refused: ReadonlyArray<readonly [string, Partial<BrickVolfileOptions>]> = 
 	['a path with backquotes, which glusterfs would run', {brickDirectory: '/srv/`id`'}],
 	['a relative path', {brickDirectory: 'srv'}],
 	['port 0', {port: 0}],
-	['an invalid bind address', {bindAddress: 'a b'}],
 ];
 for (const [name, changes] of refused) {
 	test(`rejects a brick with ${name}`, t => {

@@ -17,7 +17,7 @@ test('uses the documented defaults without flags', t => {
 		state: '/var/lib/hekafs',
 		run: '/run/hekafs',
 		log: '/var/log/hekafs',
-		listen: {host: '0.0.0.0', port: 8080},
+		listen: {host: '', port: 8080},
 		peerPort: 8080,
 		brickPort: 24_100,
 		brickDir: '/var/lib/hekafs/bricks',
@@ -97,7 +97,7 @@ test('normalizes paths, and derives the brick directory from --state', t => {
 	const config = parseDaemonConfig(['--state', 'some/../dir/', '--listen', ':0']);
 	t.is(config.state, join(process.cwd(), 'dir'));
 	t.is(config.brickDir, join(process.cwd(), 'dir', 'bricks'));
-	t.deepEqual(config.listen, {host: '0.0.0.0', port: 0});
+	t.deepEqual(config.listen, {host: '', port: 0});
 });
 
 const wrong: ReadonlyArray<readonly [flags: string[], message: RegExp, remedy: RegExp]> = [
