@@ -41,7 +41,8 @@ const PURE = /\/unit\/(membership|cli\/doctor|fuse)\/|\/unit\/gluster\/volfile\.
 const SMOKE = /\/cluster\/smoke\./;
 /** What the quick tier runs instead of a cluster, on a machine that can mount but cannot create a lab. */
 const SINGLE_NODE = /\/(daemon\/history|overlay\/gate)\./;
-const OTHER_GLUSTER = /\/(cluster\/smoke|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
+const OTHER_GLUSTER =
+	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
 const SCHEDULES = bySize({small: 1000, full: 10_000});
 
 const AVA = ['node', 'node_modules/.bin/ava'];

@@ -103,6 +103,7 @@ const CHECKS = {
 	},
 	tcpdump: {missing: 'tcpdump', check: () => hasProgram('tcpdump')},
 	nft: {missing: 'nft (package nftables)', check: () => hasProgram('nft')},
+	ipv6: {missing: 'IPv6 in the kernel', check: () => existsSync('/proc/net/if_inet6')},
 	network: {missing: 'ip (package iproute2)', check: () => hasProgram('ip')},
 } as const;
 export type Requirement = keyof typeof CHECKS;

@@ -139,6 +139,10 @@ export const CATALOGUE = {
 		finding: ['programs', 'warning', 'failure handling has not been tested with this version'],
 		help: ['GlusterFS is not 10.3 or 11.1.', 'Install one of these.'],
 	},
+	'ipv6-disabled': {
+		finding: ['glusterd', 'problem', 'other nodes cannot probe or reach this node over IPv6'],
+		help: ['The node needs IPv6, but listens only on IPv4.', 'Set `inet6` in glusterd.vol.'],
+	},
 	'glusterd-down': {
 		finding: ['glusterd', 'problem', 'the list of peers is unavailable, so no server can join or leave'],
 		help: ['glusterd does not respond.', 'Start it.'],

@@ -17,6 +17,8 @@ export interface PortCheck {
 	readonly result: PortResult;
 	/** Human-readable; empty if the port is open. */
 	readonly problem: string;
+	/** The IP address that gave the result. Absent if the name does not resolve, and in another node's results. */
+	readonly ip?: string;
 }
 
 /**
@@ -26,6 +28,8 @@ export interface PortCheck {
 export interface Firewall {
 	readonly kind: 'none' | 'firewalld' | 'ufw' | 'nftables' | 'iptables';
 	readonly chains: readonly string[];
+	/** With `iptables`: whether ip6tables has rules. */
+	readonly hasIpv6Rules?: boolean | undefined;
 }
 
 export interface ReachRequest {
@@ -61,6 +65,7 @@ const firewallSchema: z.ZodType<Firewall> = z.object({
 	kind: z.enum(['none', 'firewalld', 'ufw', 'nftables', 'iptables']),
 	// Strict, because chain names become part of a command that an admin pastes.
 	chains: z.array(z.string().regex(/^(ip|ip6|inet) [\w-]{1,64} [\w-]{1,64}$/)).max(MAX_CHAINS),
+	hasIpv6Rules: z.boolean().optional(),
 });
 
 export const reachResponseSchema: z.ZodType<ReachResponse> = z.object({

@@ -54,14 +54,19 @@ export const diskUsageCommand = (path: string): string =>
  * Builds the command that opens a TCP port in a firewall.
  * @returns Undefined if no command is known for this firewall.
  */
-export const openPortCommand = ({kind, chains}: Firewall, port: number): string | undefined => {
+export const openPortCommand = (
+	{kind, chains, hasIpv6Rules = false}: Firewall,
+	port: number,
+): string | undefined => {
 	switch (kind) {
 		case 'firewalld':
 			return `firewall-cmd --add-port=${port}/tcp && firewall-cmd --permanent --add-port=${port}/tcp`;
 		case 'ufw':
 			return `ufw allow ${port}/tcp`;
 		case 'iptables':
-			return `iptables -I INPUT -p tcp --dport ${port} -j ACCEPT`;
+			return ['iptables', ...(hasIpv6Rules ? ['ip6tables'] : [])]
+				.map(program => `${program} -I INPUT -p tcp --dport ${port} -j ACCEPT`)
+				.join(' && ');
 		case 'nftables':
 			return chains.length === 0
 				? undefined

@@ -4,7 +4,7 @@ import {checkAgreement} from './examine-agreement.ts';
 import {checkIdentity, dropIdentityConsequences} from './examine-identity.ts';
 import {checkMachine, combineResults} from './examine-machine.ts';
 import {checkMembers} from './examine-members.ts';
-import {checkLocalPorts} from './examine-ports.ts';
+import {checkLocalPorts, checkAddressFamily} from './examine-ports.ts';
 import {checkKeys} from './examine-trust.ts';
 import {type Finding, type UncheckedItem} from './finding.ts';
 import {type Observations} from './observations.ts';
@@ -18,6 +18,7 @@ const NODE_UNREACHABLE: readonly FindingCode[] = [
 	...BAD_LINK,
 	'link-down',
 	'address-wrong',
+	'ipv6-disabled',
 	'hekafsd-unresponsive',
 	'peer-untrusted',
 	'port-in-use',
@@ -43,14 +44,14 @@ const MAYBE_LOST: readonly FindingCode[] = [
 /** For each finding, the root causes that suppress it, regardless of their subject. */
 const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'node-isolated': ['route-blocked', ...BAD_LINK],
-	'port-blocked': ['packet-loss'],
+	'port-blocked': ['packet-loss', 'ipv6-disabled'],
 	// Any other cause of an unreachable node is more specific.
 	'link-down': [...NODE_UNREACHABLE, 'name-unresolved'],
 	// A local network fault must not lead to advice to retire another node.
 	'node-unresponsive': ['node-isolated', 'packet-loss'],
 	// In these cases the other nodes report this node as down. Servers that are really down are found by the port
 	// checks.
-	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
+	'server-down': ['ipv6-disabled', 'node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
 	'no-quorum': [...NODE_UNREACHABLE.filter(code => !MAYBE_LOST.includes(code)), 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
 	'not-joined': ['not-a-member'],
@@ -173,6 +174,7 @@ export const diagnose = (observed: Observations): Diagnosis => {
 		checkKeys(observed),
 		checkIdentity(observed),
 		checkLocalPorts(observed),
+		checkAddressFamily(observed),
 		checkMembers(observed),
 		checkAgreement(observed),
 	]);

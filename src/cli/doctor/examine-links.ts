@@ -1,4 +1,5 @@
 /** Checks the network paths between the nodes: packet loss, MTU, and pairs of nodes that cannot reach each other. Pure. */
+import {isIPv6} from 'node:net';
 import {hasPacketLoss} from '../../discovery/measure-link.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -13,8 +14,8 @@ import {
 } from './finding.ts';
 import {type MemberObservation, type Observations} from './observations.ts';
 
-/** The IPv4 and ICMP headers, which ping(8) adds to the size given with `-s`. */
-const PING_HEADER_BYTES = 28;
+/** The IP and ICMP headers, which ping(8) adds to the size given with `-s`. */
+const PING_HEADER_BYTES = {ipv4: 28, ipv6: 48};
 
 const isLossy = ({link}: MemberObservation): boolean => link !== undefined && hasPacketLoss(link);
 
@@ -43,7 +44,7 @@ const packetLossFinding = ({name, link}: MemberObservation, subject: string, whe
 		subject,
 		`${where} loses packets: ${link!.lost} of ${link!.lost + link!.answered} connection attempts to ${name} got no response`,
 		localRemedy(
-			`ip -s link; ping -c 100 -i 0.1 -q ${shellQuote(name)}`,
+			`ip -s link; ping -c 100 -i 0.1 -q ${shellQuote(link!.ip ?? name)}`,
 			'Check the cable, the switch port and the error counters at both ends, and whether the link is saturated.',
 		),
 	);
@@ -51,6 +52,7 @@ const packetLossFinding = ({name, link}: MemberObservation, subject: string, whe
 const mtuFinding = (member: MemberObservation, subject: string, where: string): Finding => {
 	const {name, link} = member;
 	const {bytes, device} = link!.mtu!;
+	const {ip = name} = link!;
 	return createFinding(
 		'mtu-mismatch',
 		subject,
@@ -58,7 +60,7 @@ const mtuFinding = (member: MemberObservation, subject: string, where: string): 
 			? `${where} drops large packets: small ones reach ${name}, but those of ${bytes} bytes, the MTU of ${device}, do not`
 			: `${where} has an MTU mismatch: ${device} has ${bytes} here, but ${name} on the same network has ${findDifferentMtu(member)}`,
 		localRemedy(
-			`ping -c 3 -M do -s ${bytes - PING_HEADER_BYTES} ${shellQuote(name)}`,
+			`ping -c 3 -M do -s ${bytes - PING_HEADER_BYTES[isIPv6(ip) ? 'ipv6' : 'ipv4']} ${shellQuote(ip)}`,
 			'Use one MTU on all nodes, and at least that MTU on every switch and tunnel between them. The command succeeds once full-size packets arrive.',
 		),
 	);

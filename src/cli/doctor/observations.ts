@@ -133,7 +133,7 @@ export interface MemberObservation {
 	readonly brick: PortCheck | null;
 	readonly glusterd: PortCheck;
 	/** Undefined if the member's name does not resolve. */
-	readonly link?: LinkMeasurement | undefined;
+	readonly link?: (LinkMeasurement & {readonly ip?: string}) | undefined;
 	readonly report: Observed<StatusReport>;
 	readonly clock: Observed<ClockObservation>;
 	/** The results of the member's connection attempts to this node. */
@@ -185,6 +185,8 @@ export interface Observations {
 	readonly routes: Observed<readonly BlockingRoute[]>;
 	/** Local TCP ports that are listening on a non-loopback address. */
 	readonly listening: Observed<readonly number[]>;
+	/** What keeps this node from accepting IPv6 connections: settings, and daemons that listen only on IPv4. Default: nothing. */
+	readonly ipv4Only?: ReadonlyArray<'glusterd.vol' | 'listen' | 'glusterd' | 'hekafsd'>;
 	readonly occupiedPorts: Observed<readonly OccupiedPort[]>;
 	/** Null if there is no route to any member. */
 	readonly outboundRoute: Observed<OutboundRoute | null>;

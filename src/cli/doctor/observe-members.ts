@@ -17,10 +17,10 @@ import {type MemberObservation, type Observed, type ServiceObservation} from './
 import {measureLink} from '../../discovery/measure-link.ts';
 import {findUniquePid} from './observe-daemon.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
-import {probePorts, resolveName} from '../../cluster/api/reach.ts';
+import {probePorts, selectLinkAddress} from '../../cluster/api/reach.ts';
 
 /** glusterd's fixed port. */
-const GLUSTERD_PORT = 24_007;
+export const GLUSTERD_PORT = 24_007;
 /** glusterd normally answers in 0.1 s, but can take several seconds under load. */
 const GLUSTERD_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 8000;
@@ -160,6 +160,7 @@ const observeMember = async (
 		PortCheck,
 		PortCheck?,
 	];
+	const ip = selectLinkAddress([http, brick]);
 	const sentAtMs = Date.now();
 	const answer =
 		http.result === 'open' && credentials !== undefined
@@ -195,9 +196,7 @@ const observeMember = async (
 				? await requestReachability(uuid, answer.address, credentials, query)
 				: {kind: 'unseen', problem},
 		// Last, so that its connections disturb no other measurement.
-		link: await resolveName(first).then(async ({addresses: [ip]}) =>
-			ip === undefined ? undefined : measureLink(ip, port),
-		),
+		link: ip === undefined ? undefined : {...(await measureLink(ip, port)), ip},
 	};
 };
 

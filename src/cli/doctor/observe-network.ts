@@ -1,8 +1,22 @@
 /** Observes the listening ports and the routes of this machine. */
+import {isIPv4, isIPv6} from 'node:net';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {findListeners} from '../../system/posix/tcp-sockets.ts';
-import {type OccupiedPort, type BlockingRoute, type OutboundRoute} from './observations.ts';
+import {
+	findListeners,
+	isIpv4Endpoint,
+	listTcpSockets,
+	parseEndpointPort,
+} from '../../system/posix/tcp-sockets.ts';
+import {
+	type OccupiedPort,
+	type BlockingRoute,
+	type OutboundRoute,
+	type Observations,
+} from './observations.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
+import {readAddressFamily} from '../../gluster/address-family.ts';
+import {type ListenAddress} from '../../daemon/settings/config-values.ts';
+import {GLUSTERD_PORT} from './observe-members.ts';
 
 /** Extracts the ports that listen on a non-loopback address from the output of `ss -Hltn`. Pure. */
 export const parseListeningPorts = (text: string): readonly number[] =>
@@ -35,6 +49,24 @@ export const findOccupant = (port: number, expected: RegExp): readonly OccupiedP
 	return listeners.slice(0, 1).map(({pid, description}) => ({port, pid, description}));
 };
 
+const listensOnlyOnIpv4 = (port: number): boolean => {
+	const listeners = listTcpSockets().filter(
+		({state, local}) => state === 'listening' && parseEndpointPort(local) === port,
+	);
+	return listeners.length > 0 && listeners.every(({local}) => isIpv4Endpoint(local));
+};
+
+/** Lists what keeps this node from accepting IPv6 connections. */
+export const findIpv4Only = ({host, port}: ListenAddress): NonNullable<Observations['ipv4Only']> =>
+	(
+		[
+			['listen', isIPv4(host)],
+			['glusterd.vol', readAddressFamily() === 'inet'],
+			['glusterd', listensOnlyOnIpv4(GLUSTERD_PORT)],
+			['hekafsd', listensOnlyOnIpv4(port)],
+		] as const
+	).flatMap(([cause, applies]) => (applies ? [cause] : []));
+
 const BLOCKING = /^(blackhole|prohibit|unreachable) \S+/;
 
 /** Finds blackhole, prohibit and unreachable routes that match the nodes' IP addresses. */
@@ -45,8 +77,12 @@ export const findBlockingRoutes = async (
 		targets.map(async ([node, address]): Promise<readonly BlockingRoute[]> => {
 			const lookup = await runDiagnosticCommand('ip', ['route', 'get', address]);
 			if (lookup.exitCode === 0) return [];
-			const {stdout} = await runDiagnosticCommand('ip', ['-o', 'route', 'show', 'match', address]);
-			const lines = stdout.split('\n').map(line => BLOCKING.exec(line)?.[0]);
+			const family = isIPv6(address) ? '-6' : '-4';
+			const {stdout} = await runDiagnosticCommand('ip', [family, '-o', 'route', 'show', 'match', address]);
+			// `ip route del` takes the family from the prefix.
+			const lines = (isIPv6(address) ? stdout.replaceAll(' default ', ' ::/0 ') : stdout)
+				.split('\n')
+				.map(line => BLOCKING.exec(line)?.[0]);
 			return lines.filter(route => route !== undefined).map(route => ({node, route}));
 		}),
 	);

@@ -6,7 +6,7 @@ import {readRequestLimits} from '../../fuse/request-limits.ts';
 import {readNodeUuid} from '../../gluster/glusterd-info.ts';
 import {findBoundUuid} from '../../cluster/identity/bound-uuid.ts';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
-import {type Keyring} from '../../membership/keyring.ts';
+import {type Credentials} from '../../membership/keys/key-store.ts';
 import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../../membership/node-state.ts';
 import {type Member} from '../../membership/report.ts';
 import {type ServerSet} from '../../membership/server-set.ts';
@@ -38,9 +38,19 @@ import {
 	findOccupant,
 	observeListeningPorts,
 	findOutboundRoute,
+	findIpv4Only,
 } from './observe-network.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {resolveName, detectFirewall} from '../../cluster/api/reach.ts';
+import {normalizeAddress, preferIpv4} from '../../membership/address.ts';
+import {listLocalAddresses} from '../../cluster/identity/record.ts';
+import {identifyEndpoint} from '../../cluster/identity/identify.ts';
+import {
+	MAX_PEER_NAMES_BYTES,
+	parsePeerNames,
+	PEER_NAMES_FILE,
+	withRecordedName,
+} from '../../discovery/peer-names.ts';
 
 /** Timeout of one probe, which may run several commands. */
 const PROBE_TIMEOUT_MS = 20_000;
@@ -53,8 +63,7 @@ const listExternalInterfaces = () =>
 		.filter(({internal}) => !internal);
 
 /** An address by which others may reach this machine. */
-const guessLocalAddress = (): string =>
-	listExternalInterfaces().find(({family}) => family === 'IPv4')?.address ?? '127.0.1.1';
+const guessLocalAddress = (): string => preferIpv4(listLocalAddresses())[0] ?? '127.0.1.1';
 
 const readState = async (directory: string): Promise<NodeState | null> => {
 	const file = join(directory, 'state.json');
@@ -142,14 +151,22 @@ const listKnownMembers = async (
 /**
  * Lists glusterd's addresses that `hfs_config set-address` has superseded. glusterd connects to the first address in a
  * peer's file, whereas `gluster peer status` shows the one that another glusterd last sent (observed in GlusterFS 10.3).
+ * GlusterFS 11 puts a further name before the assigned one, which is harmless if the peer answers there.
  */
 const listOutdatedPeers = async (
-	{glusterdDir}: DaemonConfig,
-	keyring: Keyring | undefined,
-): Promise<readonly string[]> =>
-	(await readPeerFiles(glusterdDir).catch(() => [])).flatMap(({uuid, addresses: [address = uuid]}) =>
-		(keyring?.findAddress(uuid) ?? address) === address ? [] : [address],
-	);
+	{glusterdDir, peerPort: port}: DaemonConfig,
+	credentials: Credentials,
+): Promise<readonly string[]> => {
+	const check = async ({uuid, addresses}: Member): Promise<readonly string[]> => {
+		const [address = uuid] = addresses;
+		const assigned = credentials.keyring.findAddress(uuid) ?? address;
+		if (normalizeAddress(assigned) === normalizeAddress(address)) return [];
+		if (!addresses.includes(assigned)) return [address];
+		const owner = await identifyEndpoint({address, port}, credentials).catch(() => undefined);
+		return owner?.node === uuid ? [] : [address];
+	};
+	return (await Promise.all((await readPeerFiles(glusterdDir).catch(() => [])).map(check))).flat();
+};
 
 export interface CollectOptions {
 	readonly run: string;
@@ -189,7 +206,10 @@ export const collectObservations = async ({
 	const others = await runProbe('members', PROBE_TIMEOUT_MS, async () => {
 		const all = listOtherNodes(await listKnownMembers(membership, daemon, config), set, uuid);
 		if (all.length === 0 && membership.members === undefined) throw membersUnknownError();
-		return all.map(member => withAssignedAddress(member, credentials?.keyring));
+		const recorded = parsePeerNames(
+			await readFileHead(join(config.state, PEER_NAMES_FILE), MAX_PEER_NAMES_BYTES).catch(() => undefined),
+		);
+		return all.map(member => withAssignedAddress(withRecordedName(member, recorded), credentials?.keyring));
 	});
 	const list = others.kind === 'seen' ? others.value : [];
 	const ownBrick = state.kind === 'seen' ? state.value?.brick : undefined;
@@ -221,7 +241,7 @@ export const collectObservations = async ({
 		}),
 	]);
 	const targets = names.flatMap(({node, addresses}) =>
-		node === null ? [] : addresses.map(address => [node, address] as const),
+		node === null ? [] : preferIpv4(addresses).map(address => [node, address] as const),
 	);
 	return {
 		self: {
@@ -250,7 +270,7 @@ export const collectObservations = async ({
 		addresses: credentials ? identifyHolders(probes, credentials, uuid) : [],
 		hasOpenssl: await runProbe('openssl', PROBE_TIMEOUT_MS, async () => hasOpenssl(path)),
 		glusterd: membership.glusterd,
-		outdatedPeers: await listOutdatedPeers(config, credentials?.keyring),
+		outdatedPeers: credentials ? await listOutdatedPeers(config, credentials) : [],
 		programs,
 		disks,
 		xattr,
@@ -259,6 +279,7 @@ export const collectObservations = async ({
 		names,
 		routes: await runProbe('routes', PROBE_TIMEOUT_MS, async () => findBlockingRoutes(targets)),
 		listening,
+		ipv4Only: findIpv4Only(config.listen),
 		occupiedPorts: await runProbe('port owners', PROBE_TIMEOUT_MS, async () =>
 			Promise.resolve([
 				...findOccupant(config.listen.port, /^hekafsd/),

@@ -14,6 +14,7 @@ import {findMtu} from '../../discovery/measure-link.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {readGlusterfsVersion} from '../../gluster/version.ts';
 import {type Service} from './routes.ts';
+import {formatHostPort, preferIpv4} from '../../membership/address.ts';
 
 /** Long enough for two retransmissions of a lost SYN. */
 const CONNECT_TIMEOUT_MS = 4000;
@@ -52,10 +53,10 @@ const probePort = async (name: string, ip: string, port: number): Promise<PortCh
 		const done = (result: PortResult, problem: string): void => {
 			clearTimeout(timer);
 			socket.destroy();
-			resolve({port, result, problem});
+			resolve({port, result, problem, ip});
 		};
 		const onTimeout = (): void =>
-			done('silent', `no response from ${name}:${port} within ${CONNECT_TIMEOUT_MS / 1000} s`);
+			done('silent', `no response from ${formatHostPort(name, port)} within ${CONNECT_TIMEOUT_MS / 1000} s`);
 		// The event loop may have stalled, so pending socket events are handled before the timeout.
 		const timer = setTimeout(() => setImmediate(onTimeout), CONNECT_TIMEOUT_MS);
 		socket.once('connect', () => done('open', ''));
@@ -69,8 +70,8 @@ const probePort = async (name: string, ip: string, port: number): Promise<PortCh
  * Connects to each port of a node. Names are resolved first, so that slow DNS is not mistaken for a blocked port.
  * Never rejects.
  * @param names The names or addresses of one node.
- * @returns One result per port: `open` if any address accepts the connection, otherwise the result for the first
- *   address.
+ * @returns One result per port: `open` at the first IP address that accepts the connection, which is the one that
+ *   hekafsd uses. Otherwise the result for the first name, over IPv4 if possible, since a node may not listen on IPv6.
  */
 export const probePorts = async (
 	names: readonly string[],
@@ -80,17 +81,31 @@ export const probePorts = async (
 	return Promise.all(
 		ports.map(async (port): Promise<PortCheck> => {
 			const all = await Promise.all(
-				hosts.map(async ({name, addresses: [ip], problem}): Promise<PortCheck> =>
-					ip === undefined
-						? {port, result: 'unresolved', problem: `${name}: ${problem}`}
-						: probePort(name, ip, port),
-				),
+				hosts.map(async ({name, addresses, problem}): Promise<PortCheck> => {
+					const checks = await Promise.all(addresses.map(async ip => probePort(name, ip, port)));
+					const [preferred] = preferIpv4(addresses);
+					return (
+						checks.find(({result}) => result === 'open') ??
+						checks.find(({ip}) => ip === preferred) ?? {
+							port,
+							result: 'unresolved',
+							problem: `${name}: ${problem}`,
+						}
+					);
+				}),
 			);
 			const none: PortCheck = {port, result: 'unresolved', problem: 'the node has no address'};
 			return all.find(({result}) => result === 'open') ?? all[0] ?? none;
 		}),
 	);
 };
+
+/**
+ * Selects the IP address whose network path is measured; undefined if the node's name does not resolve.
+ * @param checks The results for hekafsd's port, then for the brick's, which takes precedence.
+ */
+export const selectLinkAddress = (checks: ReadonlyArray<PortCheck | null>): string | undefined =>
+	(checks.findLast(check => check?.result === 'open') ?? checks[0])?.ip;
 
 /** Returns a command's output; undefined if the command is missing, fails or times out. */
 const tryCommand = async (program: string, args: readonly string[]): Promise<string | undefined> => {
@@ -117,17 +132,19 @@ export const parseInputChains = (text: string): readonly string[] => {
 
 /** Detects the active firewall. Never rejects. */
 export const detectFirewall = async (): Promise<Firewall> => {
-	const [firewalld, ufw, nft, iptables] = await Promise.all([
+	const [firewalld, ufw, nft, ...tables] = await Promise.all([
 		tryCommand('firewall-cmd', ['--state']),
 		tryCommand('ufw', ['status']),
 		tryCommand('nft', ['list', 'chains']),
 		tryCommand('iptables', ['-S', 'INPUT']),
+		tryCommand('ip6tables', ['-S', 'INPUT']),
 	]);
 	if (firewalld !== undefined) return {kind: 'firewalld', chains: []};
 	if (ufw?.includes('Status: active') === true) return {kind: 'ufw', chains: []};
 	const chains = parseInputChains(nft ?? '');
 	if (chains.length > 0) return {kind: 'nftables', chains};
-	if (iptables !== undefined && iptables.trim() !== '-P INPUT ACCEPT') return {kind: 'iptables', chains: []};
+	const hasRules = tables.map(rules => rules !== undefined && rules.trim() !== '-P INPUT ACCEPT');
+	if (hasRules.includes(true)) return {kind: 'iptables', chains: [], hasIpv6Rules: hasRules[1]};
 	return {kind: 'none', chains: []};
 };
 
@@ -155,21 +172,22 @@ const handleReachRequest = async (
 		throw new HekafsError('HEKAFS_REFUSED', `${from} is not a known member on this node`, {
 			remedy: 'List the peers with `gluster pool list`.',
 		});
-	const [results, glusterfs, firewall, mtu, resolved] = await Promise.all([
+	const [results, glusterfs, firewall, resolved] = await Promise.all([
 		probePorts(addresses.slice(0, MAX_ADDRESSES), ports),
 		readGlusterfsVersion('glusterfs'),
 		detectFirewall(),
-		resolveName(addresses[0]!).then(async ({addresses: [ip]}) => (ip === undefined ? null : findMtu(ip))),
 		Promise.all(
 			known
 				.members()
 				.slice(0, MAX_NAMES)
 				.map(async ({uuid, addresses: [name]}) => ({
 					uuid,
-					address: name === undefined ? undefined : (await resolveName(name)).addresses[0],
+					address: name === undefined ? undefined : preferIpv4((await resolveName(name)).addresses)[0],
 				})),
 		),
 	]);
+	const ip = selectLinkAddress(results);
+	const mtu = ip === undefined ? null : await findMtu(ip);
 	return {
 		called: addresses[0]!,
 		ports: results,

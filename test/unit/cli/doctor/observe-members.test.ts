@@ -118,7 +118,7 @@ test('probes only the known addresses of the requesting node', async t => {
 	const peers = withReachHandler(recordingPeers([]), known);
 	const context = {signal: new AbortController().signal};
 	const answer = await peers.reach({from: NODE_B, ports: [node.port]}, context);
-	t.deepEqual(answer.ports, [{port: node.port, result: 'open', problem: ''}]);
+	t.deepEqual(answer.ports, [{port: node.port, result: 'open', problem: '', ip: '127.0.0.1'}]);
 	t.deepEqual([answer.called, answer.addresses], ['127.0.0.1', [{uuid: NODE_B, address: '127.0.0.1'}]]);
 	await t.throwsAsync(async () => peers.reach({from: NODE_C, ports: [node.port]}, context), {
 		code: 'HEKAFS_REFUSED',
