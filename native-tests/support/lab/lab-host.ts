@@ -26,6 +26,7 @@ const PERSISTENT_DIRECTORIES = [
 const HIDDEN_ETC_PATHS = [
 	'hekafs',
 	'hekafs.conf',
+	'hekafs.d',
 	'.git',
 	'.gitignore',
 	'etckeeper',
@@ -40,14 +41,26 @@ const SETUP = `
 directory=$1 name=$2 clone=$3; shift 3
 exec 9<"$clone"
 # The namespace begins with what other tests have mounted just now, which is none of this host's.
-sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \\([^ ]*\\) .* - fuse\\..*/\\1/p' /proc/self/mountinfo | while read -r mount; do umount -l "$mount"; done
+sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \\([^ ]*\\) .* - fuse\\..*/\\1/p' /proc/self/mountinfo | while read -r mount; do
+	umount --lazy --no-canonicalize --internal-only --no-mtab "$mount" || true
+done
 mount -t tmpfs -o mode=755 tmpfs /run
-mkdir -p /run/lock /run/gluster
+mkdir -p /run/lock /run/gluster /run/disk
+# The host's directory may lie in one that is about to be covered.
+mount --rbind "$directory" /run/disk
+directory=/run/disk
 mount -t tmpfs -o mode=755 tmpfs "$directory/layers"
 # A character device 0:0 is overlayfs' whiteout. Removing would not do: the machine's /etc/hekafs is immutable.
 for name_in_etc in ${HIDDEN_ETC_PATHS.join(' ')}; do
 	whiteout=$directory/layers/etc/upper/$name_in_etc
 	[ ! -e "/etc/$name_in_etc" ] || { mkdir -p "$(dirname "$whiteout")"; mknod "$whiteout" c 0 0; }
+done
+# A mount point must not come from the machine, where it may be a symbolic link or be removed.
+for kept; do
+	[[ $kept == var/* ]] || continue
+	upper=$directory/layers/$(dirname "$kept")/upper
+	mkdir -p "$upper"
+	mknod "$upper/$(basename "$kept")" c 0 0
 done
 for top in etc var/lib var/log; do
 	mkdir -p "$directory/layers/$top/upper" "$directory/layers/$top/work"
@@ -62,7 +75,9 @@ mkdir -p /etc/hekafs
 printf '#!/bin/sh\\necho gsyncd.py 0.0\\n' >"$directory/gsyncd"
 chmod 755 "$directory/gsyncd"
 for gsyncd in /usr/lib/*/glusterfs/gsyncd; do [ ! -e "$gsyncd" ] || mount --bind "$directory/gsyncd" "$gsyncd"; done
-cat "$directory/hosts" >/etc/hosts
+cp --remove-destination "$directory/hosts" /etc/hosts
+umount --lazy /run/disk
+rmdir /run/disk
 hostname "$name"
 ip link set lo up`;
 
@@ -198,7 +213,10 @@ export class Host implements NetworkEndpoint {
 	 */
 	async powerOff(): Promise<void> {
 		const {namespaces} = this;
-		await this.#network.unplug(this.index);
+		await this.#network.unplug(this.index).catch((error: unknown) => {
+			// The link disappears with the namespaces.
+			if (namespaces.alive()) throw error;
+		});
 		await namespaces.end();
 		this.#namespaces = null;
 	}
