@@ -108,6 +108,7 @@ delete_data() {
 
 down() {
 	is_root || fail "not root" "Run it as root: sudo $0 --down"
+	[ ! -e /run/hekafs-demo ] || say "kept the demo; remove it with: sudo $0 --demo --down"
 	if [ ! -e "$record" ]; then
 		say "nothing to undo: the record of hekafs-up ($record) does not exist"
 		[ -z "$purge" ] || [ ! -e "$state" ] || fail "$state was not created by hekafs-up and was not deleted" "Delete it yourself if you are sure." 6

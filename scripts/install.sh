@@ -146,3 +146,10 @@ build() {
 	fi
 	mv "$root/.build-began" "$root/dist/.built"
 }
+
+install_and_build() {
+	provide_node
+	install_packages
+	install_modules
+	build || fail "the build failed" "The compiler's messages are above." 1
+}

@@ -1,11 +1,10 @@
-/** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, recovery and migration. */
+/** Runs the guides verbatim on three nodes: setup, operation, loss of servers, recovery and migration. */
 import {type ExecutionContext} from 'ava';
 import {startAdminLab, type Admin, type AdminLab} from '../support/cluster/admin.ts';
 import {SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {
 	checkCommands,
-	compareAll,
 	checkDocumentSection,
 	runDocumentSection,
 } from '../support/documents/run-documented.ts';
@@ -164,12 +163,15 @@ const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Pro
 
 nativeTest(
 	[...LAB, 'gluster', 'zstd', 'age'],
-	'the tutorial, and the commands for operation, plugins, recovery and migration, work as documented',
+	'the commands for setup, operation, plugins, recovery and migration, work as documented',
 	async t => {
 		await using admins = await startAdminLab(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
 		try {
-			await compareAll(t, admins, 'docs/tutorial/TOUR.md');
+			await checkCommands(t, readDocumentedCommands('docs/guides/SETUP.md'), name => admins.on(name!));
+			await bash(t, h1, 'cd /etc/hekafs/tenants && mkdir acme && echo 10000 >acme/uid');
+			await bash(t, h2, 'echo 20000 >/etc/hekafs/tenants/acme/uid');
+			for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
 			await runReadme(t, admins);
 			await runReadOnlySections(t, h1);
 			await loseKeys(t, h1, h3);

@@ -6,13 +6,20 @@ import {mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {type Host} from '../lab/lab-host.ts';
 import {Lab} from '../lab/lab.ts';
-import {hekafsdPath, hfsConfigPath, repositoryPath} from '../programs.ts';
+import {repositoryPath} from '../programs.ts';
 import {type CommandResult} from '../lab/run-command.ts';
 
 /** Under /srv, which is private to each host. /usr and /root are shared with the machine. */
 const BIN = '/srv/bin';
 const HOME = '/srv/home';
 const COMMAND_TIMEOUT_MS = 120_000;
+
+/** The environment of root's shell on a host. */
+export const ADMIN_ENV = {
+	PATH: `${BIN}:${process.env['PATH'] ?? ''}`,
+	HOME,
+	EXAMPLES: join(repositoryPath, 'examples'),
+};
 
 /** A root shell on one host. */
 export interface Admin {
@@ -30,19 +37,19 @@ export interface AdminLab extends AsyncDisposable {
 /**
  * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them. Call once per
  * host.
+ * @param build The directory on the host that contains `dist/bin`.
  */
-export const createAdmin = async (host: Host): Promise<Admin> => {
+export const createAdmin = async (host: Host, build = repositoryPath): Promise<Admin> => {
 	const machinePath = (path: string): string => join(host.directory, path);
 	await mkdir(machinePath(BIN));
 	await mkdir(machinePath(HOME));
-	for (const [name, program] of Object.entries({hekafsd: hekafsdPath, hfs_config: hfsConfigPath})) {
-		const text = `#!/bin/sh\nexec ${process.execPath} ${program} "$@"\n`;
+	for (const [name, program] of Object.entries({hekafsd: 'hekafsd.js', hfs_config: 'hfs-config.js'})) {
+		const text = `#!/bin/sh\nexec "${process.execPath}" "${join(build, 'dist/bin', program)}" "$@"\n`;
 		await writeFile(machinePath(join(BIN, name)), text, {mode: 0o755});
 	}
-	const env = {PATH: `${BIN}:${process.env['PATH'] ?? ''}`, HOME, EXAMPLES: join(repositoryPath, 'examples')};
 	return {
 		host,
-		bash: line => host.exec(['bash', '-c', line], {cwd: '/', env, timeoutMs: COMMAND_TIMEOUT_MS}),
+		bash: line => host.exec(['bash', '-c', line], {cwd: '/', env: ADMIN_ENV, timeoutMs: COMMAND_TIMEOUT_MS}),
 	};
 };
 

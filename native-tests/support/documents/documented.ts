@@ -20,7 +20,7 @@ export interface DocumentedCommand {
 
 type ParsedCommand = Omit<DocumentedCommand, 'id'>;
 
-const PROMPT = /^(h\d+)?# (.*)$/;
+const PROMPT = /^(h\d+)?[#$] (.*)$/;
 
 /**
  * Parses one `console` block. A command follows a prompt, `> ` marks a continuation line, and the other lines are

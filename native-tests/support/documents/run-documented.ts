@@ -1,15 +1,13 @@
 /** Runs the commands in a document and compares their output with the documented output. */
 import {type ExecutionContext} from 'ava';
 import {TOKEN_PATTERN} from '../../../src/membership/join-token.ts';
-import {type StatusReport} from '../../../src/membership/report.ts';
-import {type Admin, type AdminLab} from '../cluster/admin.ts';
+import {type Admin} from '../cluster/admin.ts';
 import {
 	readDocumentedCommands,
 	findMissingLine,
 	type DocumentedCommand,
 	recordExecution,
 } from './documented.ts';
-import {waitFor} from '../wait-for.ts';
 
 /** Maps placeholder text in a document to the value that a reader would substitute. */
 export type Substitutions = Readonly<Record<string, string>>;
@@ -91,22 +89,3 @@ export const checkDocumentSection = (
 	heading: string,
 	substitutions: Substitutions = {},
 ): Promise<void> => checkCommands(t, readSectionCommands(t, path, heading, substitutions), () => admin);
-
-/** Runs `checkCommands` on a whole document. Commands without a host in the prompt run on h1. */
-export const compareAll = async (t: ExecutionContext, admins: AdminLab, path: string): Promise<void> => {
-	const commands = readDocumentedCommands(path);
-	t.true(commands.length > 0, path);
-	const isMirrorComplete = async (): Promise<boolean> =>
-		(JSON.parse((await admins.on('h1').bash('hfs_config status --json')).stdout) as StatusReport).mirror
-			?.complete === true;
-	await checkCommands(t, commands, host => {
-		const admin = admins.on(host ?? 'h1');
-		const bash: Admin['bash'] = async line => {
-			// A reader takes seconds between a write and stopping a server. A more recent write may be missing from the
-			// mirror (ADR-0025).
-			if (line.startsWith('kill ')) await waitFor(isMirrorComplete, {what: "h1's mirror is up to date"});
-			return admin.bash(line);
-		};
-		return {...admin, bash};
-	});
-};

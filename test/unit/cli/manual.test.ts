@@ -129,15 +129,15 @@ test('mount.hekafs(8) matches the options and exit codes of the mount helpers', 
 	);
 });
 
-test('the setup commands in hekafs(7) appear in the tour, which a native test runs', t => {
+test('the setup commands in hekafs(7) appear in the setup guide, which a native test runs', t => {
 	const commands = readManualCommands('hekafs.7', 'A CLUSTER OF THREE');
 	t.true(commands.length >= 4);
-	const tour = readFileSync(
-		fileURLToPath(new URL('../../../../docs/tutorial/TOUR.md', import.meta.url)),
+	const guide = readFileSync(
+		fileURLToPath(new URL('../../../../docs/guides/SETUP.md', import.meta.url)),
 		'utf8',
 	);
-	const toured = new Set(parseDocumentedCommands(tour).map(({command}) => command));
-	for (const command of commands) t.true(toured.has(command), command);
+	const documented = new Set(parseDocumentedCommands(guide).map(({command}) => command));
+	for (const command of commands) t.true(documented.has(command), command);
 });
 
 const tourLockCommands = (): readonly string[] =>
