@@ -1,4 +1,5 @@
 /** The content of the sentinel files in shared memory. One thread writes, all threads read, and none blocks. */
+import {fenceMemory} from '../../system/util/memory-fence.ts';
 const SEQUENCE = 0;
 const ACTIVE = 1;
 const HEADER_WORDS = 16;
@@ -99,6 +100,7 @@ export class StatusBuffer {
 			const sequence = Atomics.load(this.#words, SEQUENCE);
 			const base = this.#base(Atomics.load(this.#words, ACTIVE));
 			const result = read((base >> 2) + row * ROW_WORDS);
+			fenceMemory();
 			if (Atomics.load(this.#words, SEQUENCE) === sequence) return result;
 		}
 	}

@@ -1,5 +1,6 @@
 /** The validators' path patterns in shared memory. The main thread writes them and all threads read them. */
 import {compileGlobs} from '../../system/util/globs.ts';
+import {fenceMemory} from '../../system/util/memory-fence.ts';
 
 const SEQUENCE = 0;
 const LENGTH = 1;
@@ -46,6 +47,7 @@ export class ValidatorPatterns {
 			throw new RangeError(`validator patterns are too large: ${text.length} bytes`);
 		// Odd during the write: a reader that sees it reads again.
 		Atomics.add(this.#words, SEQUENCE, 1);
+		fenceMemory();
 		this.#text.set(text);
 		Atomics.store(this.#words, LENGTH, text.length);
 		Atomics.add(this.#words, SEQUENCE, 1);
@@ -63,6 +65,7 @@ export class ValidatorPatterns {
 			const sequence = Atomics.load(this.#words, SEQUENCE);
 			if (sequence === this.#compiledSequence) return;
 			const {patterns} = this;
+			fenceMemory();
 			if ((sequence & 1) === 1 || Atomics.load(this.#words, SEQUENCE) !== sequence) continue;
 			this.#matches = compileGlobs(patterns);
 			this.#compiledSequence = sequence;

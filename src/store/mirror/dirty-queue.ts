@@ -3,6 +3,7 @@
  * serving threads, remote changes from the journals.
  */
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {fenceMemory} from '../../system/util/memory-fence.ts';
 
 /** Header slot: the number of changes ever queued. The follower waits on it. */
 const HEAD = 0;
@@ -118,6 +119,7 @@ export class DirtyQueue {
 		const at = this.#entryOffset(position);
 		// An entry's sequence number equals its position while it is being written, and position + 1 once it is complete.
 		Atomics.store(this.#slots, at / 4, position);
+		fenceMemory();
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
 		this.#bytes[at + CAUSE] = isRenamed ? RENAMED : isRead ? READ : 0;
@@ -227,6 +229,7 @@ export class DirtyQueue {
 				directory: this.#longs[(at + DIRECTORY) / 8]!,
 				seen: SEEN_STATES[this.#bytes[at + SEEN]!],
 			};
+			fenceMemory();
 			// A later entry has overwritten this one, possibly during the read.
 			if (this.#sequenceDelta(position, at) !== 1) return undefined;
 			changes.push(change);
