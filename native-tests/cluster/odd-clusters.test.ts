@@ -119,7 +119,7 @@ nativeTest(NEEDS, 'reports a missing program together with its package', async t
 	t.log(cluster.daemon(h1).output());
 	const refused = await h1.hfs(['serve']);
 	t.is(refused.exitCode, 7, refused.stdout + refused.stderr);
-	t.regex(refused.stderr, /glusterfsd is not installed[^]*apt-get install glusterfs-server/);
+	t.regex(refused.stderr, /glusterfsd is not installed[^]*apt-get install -y glusterfs-server/);
 	t.false(await h1.exists(`${SENTINELS}/writable`));
 	// The failed attempt left no state behind, so a retry succeeds.
 	await h1.run(['umount', '-l', '/usr/sbin']);

@@ -309,7 +309,7 @@ nativeTest(
 				['env', 'PATH=/nonexistent'],
 				path.join(daemon.directory, 'b.tar.zst'),
 				7,
-				/the program zstd is not installed\n.*apt-get install zstd/,
+				/the program zstd is not installed\n.*apt-get install -y zstd/,
 			],
 			[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
 			[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],

@@ -75,6 +75,7 @@ export const HEALTHY: Observations = {
 		hostname: 'alpha',
 		run: '/run/hekafs',
 		runIsDefault: true,
+		hasApt: true,
 		backend: 'gluster',
 		httpPort: 8080,
 		brickPort: 24_100,

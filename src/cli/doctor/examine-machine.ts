@@ -26,6 +26,7 @@ import {
 import {describeOversized, EXT4_MIN_BLOCK_BYTES, OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
 import {describeFuseTimeouts, DISABLE_FUSE_TIMEOUTS, type RequestLimits} from '../../fuse/request-limits.ts';
 import {type CheckName} from '../../membership/catalogue.ts';
+import {installProgramCommand} from '../../system/packages.ts';
 
 const checkFuseTimeouts = (limits: RequestLimits, self: LocalNodeObservation): readonly Finding[] => {
 	const texts = describeFuseTimeouts(limits, self.backend);
@@ -185,13 +186,15 @@ const checkDisk = ({
 	);
 };
 
-const PACKAGE: Readonly<Record<string, string>> = {glusterfs: 'glusterfs-client'};
 const INSTALL_REMEDY = 'Install the package that provides it.';
 
-const checkProgram = ({name, files}: ProgramObservation): DoctorCheckResult => {
+const checkProgram = (
+	{name, files}: ProgramObservation,
+	{hasApt}: LocalNodeObservation,
+): DoctorCheckResult => {
 	const [first, ...others] = files;
 	if (first === undefined) {
-		const command = `apt-get install -y ${PACKAGE[name] ?? 'glusterfs-server'}`;
+		const command = installProgramCommand(name, hasApt);
 		return withFindings(
 			createFinding(
 				'program-missing',
@@ -222,7 +225,9 @@ const checkProgram = ({name, files}: ProgramObservation): DoctorCheckResult => {
 			first.path,
 			`${first.path} ${version}; the tested versions are ${TESTED_GLUSTERFS.join(' and ')}`,
 			localRemedy(
-				`for v in ${[...TESTED_GLUSTERFS].reverse().join(' ')}; do ${installGlusterfsCommand('$v')} && break; done`,
+				hasApt
+					? `for v in ${[...TESTED_GLUSTERFS].reverse().join(' ')}; do ${installGlusterfsCommand('$v')} && break; done`
+					: null,
 				'Install the newest tested version that is available. If your version is newer, do not downgrade.',
 			),
 		),
@@ -429,7 +434,9 @@ export const checkMachine = (observed: Observations): DoctorCheckResult => {
 		...observed.disks.map(item => checkObserved('disk', item, checkDisk)),
 		...(gluster
 			? [
-					checkObserved('programs', observed.programs, list => combineResults(list.map(checkProgram))),
+					checkObserved('programs', observed.programs, list =>
+						combineResults(list.map(program => checkProgram(program, observed.self))),
+					),
 					checkGlusterd(observed),
 				]
 			: []),

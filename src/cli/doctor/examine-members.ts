@@ -481,8 +481,8 @@ const checkVersions = (members: readonly MemberObservation[], observed: Observat
 					`${formatMemberName(member)} has GlusterFS ${theirs}, but this node has ${own}`,
 					{
 						on,
-						command: installGlusterfsCommand(version),
-						text: 'Install the same version on both nodes. The command works only as an upgrade, and only if the version is available.',
+						command: observed.self.hasApt ? installGlusterfsCommand(version) : null,
+						text: 'Install the same version on both nodes. Do not downgrade.',
 					},
 				),
 			);

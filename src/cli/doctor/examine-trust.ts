@@ -14,6 +14,7 @@ import {
 	remoteRemedy,
 } from './finding.ts';
 import {type KeysObservation, type MemberObservation, type Observations} from './observations.ts';
+import {installProgramCommand} from '../../system/packages.ts';
 
 /** Formats a node as `name (UUID)`. */
 export const formatMemberName = ({name, uuid}: Pick<MemberObservation, 'name' | 'uuid'>): string =>
@@ -66,7 +67,7 @@ export const checkKeys = (observed: Observations): DoctorCheckResult =>
 							'openssl-missing',
 							'openssl',
 							'the program openssl is not installed',
-							localRemedy('apt-get install -y openssl', 'Install openssl.'),
+							localRemedy(installProgramCommand('openssl', observed.self.hasApt), 'Install openssl.'),
 						),
 					),
 		),

@@ -151,6 +151,8 @@ export interface LocalNodeObservation {
 	readonly brickPort: number;
 	/** The services (`hekafsd`, `glusterd`) that have a systemd unit on this machine. */
 	readonly units: readonly string[];
+	/** Whether apt-get exists. Other nodes are assumed to have the same package manager. */
+	readonly hasApt: boolean;
 	/** An address by which others may reach this machine. */
 	readonly address: string;
 	/** The IP addresses of all its interfaces, except loopback. */

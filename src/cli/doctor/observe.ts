@@ -51,6 +51,7 @@ import {
 	PEER_NAMES_FILE,
 	withRecordedName,
 } from '../../discovery/peer-names.ts';
+import {detectApt} from '../../system/packages.ts';
 
 /** Timeout of one probe, which may run several commands. */
 const PROBE_TIMEOUT_MS = 20_000;
@@ -249,6 +250,7 @@ export const collectObservations = async ({
 			hostname: hostname(),
 			run,
 			runIsDefault,
+			hasApt: detectApt(),
 			backend: isGluster ? 'gluster' : 'local',
 			httpPort: config.listen.port,
 			brickPort: ownBrick?.port ?? config.brickPort,

@@ -4,13 +4,9 @@ import {type Readable, Transform, type Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
+import {describeInstallation} from '../../system/packages.ts';
 
-const HOW_TO_INSTALL = {
-	age: 'Install it with `apt-get install age`.',
-	tar: 'Install it with `apt-get install tar`.',
-	zstd: 'Install it with `apt-get install zstd`, or use FILE.tar.gz instead.',
-};
-type SubprocessName = keyof typeof HOW_TO_INSTALL;
+type SubprocessName = 'age' | 'tar' | 'zstd';
 
 /** A stream transformation, or the command line of a subprocess that reads stdin and writes stdout. */
 export type Filter = Transform | readonly [name: SubprocessName, ...args: string[]];
@@ -49,11 +45,12 @@ export class Subprocess implements AsyncDisposable {
 		this.ended = new Promise((resolve, reject) => {
 			child.once('error', error => {
 				const missing = hasErrorCode(error, 'ENOENT');
+				const alternative = name === 'zstd' ? ' FILE.tar.gz does not need it.' : '';
 				reject(
 					new HekafsError(
 						'HEKAFS_PROGRAM_MISSING',
 						`the program ${name} ${missing ? 'is not installed' : 'cannot be started'}`,
-						{...(missing ? {} : {cause: error}), remedy: HOW_TO_INSTALL[name]},
+						{...(missing ? {} : {cause: error}), remedy: describeInstallation(name) + alternative},
 					),
 				);
 			});

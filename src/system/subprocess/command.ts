@@ -3,6 +3,7 @@ import createDebug from 'debug';
 import {type Result} from 'execa';
 import {HekafsError} from '../errors.ts';
 import {withTimeout} from '../util/wait.ts';
+import {describeInstallation} from '../packages.ts';
 
 export interface CommandResult {
 	readonly exitCode: number;
@@ -32,26 +33,12 @@ export const SBIN_DIRECTORIES = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 /** mount(8) starts its helpers, and therefore hekafsd, without a PATH. */
 export const DEFAULT_PATH = '/usr/local/bin:/usr/bin:/bin';
 
-/** The Debian package that provides each program. */
-const PACKAGES: Readonly<Partial<Record<string, string>>> = {
-	glusterfs: 'glusterfs-client',
-	glusterfsd: 'glusterfs-server',
-	glfsheal: 'glusterfs-server',
-	gluster: 'glusterfs-server',
-	glusterd: 'glusterfs-server',
-	openssl: 'openssl',
-};
-
 /** Creates the HEKAFS_PROGRAM_MISSING error, with an installation hint. `program` is a name or a path. */
 export const programMissingError = (program: string, cause?: unknown): HekafsError => {
 	const name = program.slice(program.lastIndexOf('/') + 1);
-	const debianPackage = PACKAGES[name];
 	return new HekafsError('HEKAFS_PROGRAM_MISSING', `the program ${name} is not installed`, {
 		cause,
-		remedy:
-			debianPackage === undefined
-				? `Install ${name}, or put its directory into PATH.`
-				: `Install it: apt-get install ${debianPackage}`,
+		remedy: describeInstallation(name),
 	});
 };
 

@@ -142,6 +142,9 @@ test('reports missing, shadowed and untested GlusterFS programs', t => {
 		t.deepEqual(findingCodes(program(['/usr/sbin/glusterfs', tested])), [], `Debian has ${tested}`);
 	t.is(onlyFinding(program(['/usr/sbin/glusterfs', '9.2'])).code, 'glusterfs-untested');
 	t.is(diagnose({...HEALTHY, ...program(['/usr/sbin/glusterfs', '9.2'])}).result, 'warnings');
+	const self = {...HEALTHY.self, hasApt: false};
+	for (const fault of [program(), program(['/usr/sbin/glusterfs', '9.2']), {hasOpenssl: asObserved(false)}])
+		t.is(onlyFinding({...fault, self}).remedy.command, null, 'no command without apt-get');
 });
 
 test('starts a stopped daemon, and kills an unresponsive one first', t => {

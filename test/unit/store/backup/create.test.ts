@@ -16,6 +16,7 @@ import {readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {fsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
+import {describeInstallation} from '../../../../src/system/packages.ts';
 
 const fail = (problem: string): never => {
 	throw new Error(problem);
@@ -182,7 +183,7 @@ test.serial('explains how to install a missing zstd or age, which the Debian pac
 	const error = await t.throwsAsync(backUp(mirror, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
 	t.is(
 		describeError(error),
-		'the program zstd is not installed\n  Install it with `apt-get install zstd`, or use FILE.tar.gz instead.',
+		`the program zstd is not installed\n  ${describeInstallation('zstd')} FILE.tar.gz does not need it.`,
 	);
 	await t.throwsAsync(backUp(mirror, 'all.tar.gz.age', {recipients: {recipient: ['age1']}}), {
 		message: 'the program age is not installed',

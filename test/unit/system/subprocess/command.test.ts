@@ -1,6 +1,7 @@
 import test from 'ava';
 import {run} from '../../../../src/system/subprocess/command.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
+import {describeInstallation} from '../../../../src/system/packages.ts';
 
 const T = {timeoutMs: 10_000};
 
@@ -29,7 +30,7 @@ test('names a missing program and its package', async t => {
 	const error = await t.throwsAsync(run('/nonexistent/glusterfsd', [], T), {instanceOf: HekafsError});
 	t.is(error.code, 'HEKAFS_PROGRAM_MISSING');
 	t.regex(error.message, /glusterfsd/);
-	t.is(error.remedy, 'Install it: apt-get install glusterfs-server');
+	t.is(error.remedy, describeInstallation('glusterfsd'));
 	const other = await t.throwsAsync(run('no-such-program-at-all', [], T), {instanceOf: HekafsError});
 	t.regex(other.remedy ?? '', /^Install no-such-program-at-all/);
 });
