@@ -204,10 +204,10 @@ nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a 
 		7,
 		/\/dev\/fuse is missing/,
 	);
-	// A bundled Node.js is available only for x86_64.
+	// A bundled Node.js is available only for x86_64 and aarch64.
 	await h1.shell(
 		`mkdir /run/old && cd /run/old && printf '#!/bin/sh\\necho v18.19.0\\n' >node &&
-		printf '#!/bin/sh\\n[ $1 = -m ] && echo aarch64 || echo Linux\\n' >uname && chmod +x node uname`,
+		printf '#!/bin/sh\\n[ $1 = -m ] && echo riscv64 || echo Linux\\n' >uname && chmod +x node uname`,
 	);
 	const oldNode = `PATH=/run/old:${process.env['PATH'] ?? ''}`;
 	await checkRefusal(['env', oldNode, command], 7, /Node\.js 20\.19 or newer, with npm, is missing/);
