@@ -27,14 +27,6 @@ deploy() { # deploy WHAT [OPTION]…: deploys $work/proxy
 	play "$1" first.deb three deploy.yml -e "hekafs_deploy_src=$work/proxy hekafs_deploy_dest=/etc/hekafs/proxy" \
 		-e 'hekafs_deploy_delete=true hekafs_deploy_wait=true hekafs_deploy_message="new routes"' "${@:2}"
 }
-on() { "$work/enter" "$@"; }
-must() { # must WHAT HOST SHELL_TEXT
-	on "$2" "$3" >"$work/output" 2>&1 || {
-		echo "✘ $1: $3" && cat "$work/output" "$work/played"
-		exit 1
-	}
-	echo "✔ $1"
-}
 servers() { # servers SERVERS OTHERS [REMOVED]: prints an inventory
 	printf '[hekafs_servers]\n%s\n[hekafs_others]\n%s\n[hekafs_removed]\n%s\n' "${1// /$'\n'}" "${2// /$'\n'}" "${3:-}"
 	printf '[hekafs:children]\nhekafs_servers\nhekafs_others\n'
@@ -55,43 +47,7 @@ if [ "${1:-}" != --inside ]; then
 fi
 
 work=$2
-mount --make-rprivate /
-mount -t proc proc /proc
-cat >"$work/enter" <<'SH'
-#!/bin/sh
-# Replaces ssh for Ansible: [OPTIONS] HOST COMMAND…
-while :; do
-	case ${1:-} in
-	-o) shift 2 ;;
-	-*) shift ;;
-	*) break ;;
-	esac
-done
-host=$1
-shift
-exec nsenter --target "$(cat "${0%/*}/$host/system")" --all --root --wd sh -c "$*"
-SH
-chmod +x "$work/enter"
-ip link add hosts type bridge
-ip link set hosts up
-# Each smoke-host.sh cleans up after its systemd has exited.
-trap 'kill -KILL $(cat "$work"/h?/system) 2>/dev/null; wait' EXIT
-printf '127.0.0.1 localhost\n10.0.0.1 h1\n10.0.0.2 h2\n10.0.0.3 h3\n' >"$work/hosts"
-for i in 1 2 3; do
-	mkdir -p "$work/h$i"/{root,upper,overlay-work,state,glusterd,debs}
-	unshare --mount --net --uts --ipc bash "$here/smoke-host.sh" "$work/h$i" "h$i" >"$work/h$i/log" 2>&1 &
-done
-for i in 1 2 3; do
-	tries=0
-	until [ -s "$work/h$i/system" ]; do
-		tries=$((tries + 1))
-		[ $tries -lt 600 ] || { echo "✘ h$i does not boot" && cat "$work/h$i/log" && exit 1; }
-		sleep 0.1
-	done
-	ip link add "v$i" type veth peer name eth0 netns "$(cat "$work/h$i/system")"
-	ip link set "v$i" master hosts up
-	on "h$i" "ip addr add 10.0.0.$i/24 dev eth0 && ip link set eth0 up"
-done
+. "$here/smoke-cluster.sh"
 
 servers 'h1 h2 h3' '' >"$work/three"
 servers 'h1 h2' 'h3' >"$work/two"

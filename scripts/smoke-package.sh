@@ -3,11 +3,15 @@
 # and reinstall. Prints a line per check and exits with 1 at the first failure.
 usage() {
 	cat <<'USAGE'
-Usage: scripts/smoke-package.sh [--debootstrap] [--systemd] DEB
+Usage: scripts/smoke-package.sh [--debootstrap] [--systemd | --posix] DEB
 
   --debootstrap   use a fresh Debian 12 from debootstrap (takes minutes and needs a Debian mirror: npm run smoke);
                   default: an overlay on this machine's root, which must have the dependencies of DEB
   --systemd       boot the root directory with systemd in a container; default: run only the package's programs
+  --posix         only run the POSIX cases on the mount, on GlusterFS and on the disk, and print their results
+
+On amd64, an arm64 package runs in an emulated Debian 12, without --debootstrap or --systemd. That needs a Debian
+mirror and qemu-system-aarch64.
 USAGE
 }
 set -eu
@@ -18,6 +22,7 @@ while :; do
 	case ${1:-} in
 	--debootstrap) clean=yes ;;
 	--systemd) inside=smoke-systemd-inside.sh ;;
+	--posix) inside=smoke-posix-inside.sh ;;
 	*) break ;;
 	esac
 	shift
@@ -32,6 +37,18 @@ trap 'chattr -R -i "$work" 2>/dev/null || true; rm -rf --one-file-system "$work"
 mkdir -p "$work"/{root,upper,overlay-work,state,glusterd,debs}
 
 make_debs "$deb"
+isolate=(unshare --mount --pid --fork --kill-child --net --uts --ipc)
+
+if [ "$(dpkg-deb --field "$deb" Architecture)/$(dpkg --print-architecture)" = arm64/amd64 ]; then
+	if [ "$clean" = yes ] || [ "$inside" = smoke-systemd-inside.sh ] || ! command -v qemu-system-aarch64 >/dev/null; then
+		usage >&2
+		exit 2
+	fi
+	. "$here/smoke-arm64.sh"
+	make_arm64_disk "${isolate[*]} bash /clone/scripts/$inside /work no"
+	boot_arm64
+	exit
+fi
 
 if [ "$clean" = yes ]; then
 	mirror=$(apt-cache policy | sed -n 's!^ *[0-9]* \(http[^ ]*/debian\) bookworm/main .*!\1!p' | head -n 1)
@@ -53,4 +70,4 @@ if [ "$clean" = yes ]; then
 	umount "$work/root/mnt"
 	echo "✔ apt-get installs it with its dependencies in a fresh Debian 12"
 fi
-unshare --mount --pid --fork --kill-child --net --uts --ipc bash "$here/$inside" "$work" "$clean"
+"${isolate[@]}" bash "$here/$inside" "$work" "$clean"

@@ -42,10 +42,10 @@ make_root() {
 	printf '127.0.0.1 localhost smoke\n' >"$root/etc/hosts"
 }
 
-step() { # step WHAT COMMAND…: the command must succeed within a minute
+step() { # step WHAT COMMAND…: the command must succeed within $limit_s, by default a minute
 	local what=$1
 	shift
-	inside env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive timeout --kill-after=5 60 "$@" </dev/null >"$work/output" 2>&1 || {
+	inside env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive timeout --kill-after=5 "${limit_s:-60}" "$@" </dev/null >"$work/output" 2>&1 || {
 		echo "✘ $what: exit code $? of: $*"
 		cat "$work/output"
 		inside sh -c 'tail -n 20 /var/log/hekafs/hekafsd.log; journalctl -n 20 --no-pager' 2>/dev/null || true

@@ -2,26 +2,17 @@
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {repositoryPath} from '../support/programs.ts';
+import {buildPackage, scriptPath} from '../support/debian-package.ts';
+import {extractOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
 import {nativeTest, LAB, soakTest} from '../support/requirements.ts';
-import {runCommand, runOrThrow} from '../support/lab/run-command.ts';
+import {runCommand} from '../support/lab/run-command.ts';
 
-/** The build takes half a minute on an idle machine. */
-const BUILD_LIMIT_MS = 300_000;
 const LINTIAN_LIMIT_MS = 240_000;
 const SMOKE_LIMIT_MS = 480_000;
 
-const script = (name: string): string => path.join(repositoryPath, 'scripts', name);
-
 let building: Promise<string> | undefined;
 /** Builds the package once, and returns its path. */
-const getPackage = async (): Promise<string> => {
-	building ??= runOrThrow([], [script('package.sh')], {
-		timeoutMs: BUILD_LIMIT_MS,
-		env: {HEKAFS_DEB_COMPRESSION: '-Zgzip -z1'},
-	});
-	return (await building).trim().split('\n').at(-1)!;
-};
+const getPackage = async (): Promise<string> => (building ??= buildPackage());
 
 soakTest(['debhelper', 'lintian'], 'the package passes lintian', async t => {
 	const deb = await getPackage();
@@ -42,7 +33,7 @@ nativeTest(
 	async t => {
 		const deb = await getPackage();
 		for (const options of [[], ['--systemd']]) {
-			const smoke = await runCommand([], [script('smoke-package.sh'), ...options, deb], {
+			const smoke = await runCommand([], [scriptPath('smoke-package.sh'), ...options, deb], {
 				timeoutMs: SMOKE_LIMIT_MS,
 			});
 			t.is(smoke.exitCode, 0, smoke.stdout + smoke.stderr);
@@ -50,5 +41,22 @@ nativeTest(
 				`${smoke.stdout.split('✔').length - 1} checks passed ${options.join()} in ${Math.round(smoke.elapsedMs / 1000)} s`,
 			);
 		}
+	},
+);
+
+soakTest(
+	[...LAB, 'fuse', 'gluster', 'debhelper', 'systemd'],
+	'dpkg upgrades three servers from the package of 0.3.0, one by one, without failing a write',
+	async t => {
+		const clone = mkdtempSync(path.join(tmpdir(), 'hekafs-old-package-'));
+		t.teardown(() => rmSync(clone, {recursive: true, force: true}));
+		await provideOldCommit();
+		await extractOldCommit(clone);
+		const debs = [await buildPackage({clone}), await getPackage()];
+		const smoke = await runCommand([], [scriptPath('smoke-upgrade.sh'), ...debs], {
+			timeoutMs: SMOKE_LIMIT_MS,
+		});
+		t.is(smoke.exitCode, 0, smoke.stdout + smoke.stderr);
+		t.log(smoke.stdout);
 	},
 );

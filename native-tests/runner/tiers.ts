@@ -35,7 +35,7 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 ];
 
 /** They use only third-party programs of the soak tier, so at the small size they register no test. */
-const SOAK_FILES = /\/(commands\/ansible|cluster\/ctdb)\./;
+const SOAK_FILES = /\/(commands\/(ansible|arm64)|cluster\/ctdb)\./;
 /** The unit tests that scripts/coverage.sh measures. Coverage would slow the others down. */
 const PURE = /\/unit\/(membership|cli\/doctor|fuse)\/|\/unit\/gluster\/volfile\./;
 const SMOKE = /\/cluster\/smoke\./;
@@ -79,7 +79,7 @@ export const listRunnableFiles = (): string[] =>
 
 /** Long files start first, or they would end the run alone. They are the large ones, and those that call long scripts. */
 const estimateLength = (file: string): number =>
-	/\/(commands\/(ansible|bench|package)|overlay\/posix)\./.test(file)
+	/\/(commands\/(ansible|arm64|bench|package)|overlay\/posix)\./.test(file)
 		? Number.MAX_SAFE_INTEGER
 		: statSync(file).size;
 

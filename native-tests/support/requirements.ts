@@ -101,6 +101,10 @@ const CHECKS = {
 		missing: 'ansible-playbook (package ansible-core)',
 		check: () => hasProgram('ansible-playbook'),
 	},
+	qemu: {
+		missing: 'qemu-system-aarch64 (package qemu-system-arm)',
+		check: () => hasProgram('qemu-system-aarch64'),
+	},
 	tcpdump: {missing: 'tcpdump', check: () => hasProgram('tcpdump')},
 	nft: {missing: 'nft (package nftables)', check: () => hasProgram('nft')},
 	ipv6: {missing: 'IPv6 in the kernel', check: () => existsSync('/proc/net/if_inet6')},

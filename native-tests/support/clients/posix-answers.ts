@@ -1,5 +1,6 @@
 /** Compares the results of the POSIX test cases (posix-answers.py) on two filesystems. */
 import {fileURLToPath} from 'node:url';
+import {isDeepStrictEqual} from 'node:util';
 
 // This file runs from dist/native-tests/support/; the Python programs stay in the source tree.
 const resolveSourcePath = (name: string): string =>
@@ -27,3 +28,37 @@ export const listCrashedCases = (results: PosixResults): string[] =>
 			? [`${name}: ${result}`]
 			: [],
 	);
+
+/** The one case that the overlay deliberately refuses over GlusterFS, which would report success without zeroing. */
+const REFUSED_ON_PURPOSE = {'zeroed ranges': [16, 17, 16].map(mode => [mode, 'ENOTSUP', 20_000, 20_000])};
+
+/**
+ * Builds the expected result of a case with several values. Over GlusterFS, the overlay may match ext4 instead of the
+ * bare mount in each.
+ */
+const mergeExpected = (backingResults: unknown, ext4: unknown, actual: unknown): unknown =>
+	Array.isArray(backingResults) &&
+	Array.isArray(ext4) &&
+	Array.isArray(actual) &&
+	backingResults.length === ext4.length
+		? backingResults.map((value: unknown, i) =>
+				isDeepStrictEqual(actual[i], ext4[i]) ? (ext4[i] as unknown) : value,
+			)
+		: backingResults;
+
+/** Describes each case in which the overlay matches neither the bare GlusterFS mount nor ext4. */
+export const diffOverGluster = (
+	actual: PosixResults,
+	gluster: PosixResults,
+	ext4: PosixResults,
+): string[] => {
+	const expected = Object.fromEntries(
+		Object.keys(gluster).map(name => [
+			name,
+			isDeepStrictEqual(ext4[name], actual[name])
+				? ext4[name]
+				: mergeExpected(gluster[name], ext4[name], actual[name]),
+		]),
+	);
+	return diffResults({...expected, ...REFUSED_ON_PURPOSE}, actual);
+};

@@ -33,13 +33,18 @@ export const provideOldCommit = async (): Promise<void> => {
 };
 
 /**
- * Builds a commit, by default `OLD_COMMIT`.
- * @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's
- *   `node_modules`.
+ * Extracts the sources of a commit, by default `OLD_COMMIT`.
+ * @param directory An empty directory. Afterwards it shares the clone's `node_modules`.
  */
-export const buildOldCommit = async (directory: string, commit = OLD_COMMIT): Promise<void> => {
+export const extractOldCommit = async (directory: string, commit = OLD_COMMIT): Promise<void> => {
 	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, commit]);
-	const build =
-		'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" . && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
-	await runOrThrow([], ['sh', '-c', build, 'sh', directory, repositoryPath]);
+	const extract = 'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" .';
+	await runOrThrow([], ['sh', '-c', extract, 'sh', directory, repositoryPath]);
+};
+
+/** Extracts a commit as `extractOldCommit` does, and builds its `dist/bin`. */
+export const buildOldCommit = async (directory: string, commit = OLD_COMMIT): Promise<void> => {
+	await extractOldCommit(directory, commit);
+	const build = 'cd "$1" && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
+	await runOrThrow([], ['sh', '-c', build, 'sh', directory]);
 };
