@@ -20,7 +20,7 @@ export const MAX_PEER_NAMES_BYTES = 1024 * 1024;
 
 /** A name or IP address for each node UUID. */
 export type PeerNames = Readonly<Record<string, string>>;
-type NamedNode = Pick<Member, 'uuid' | 'addresses'>;
+type AddressedNode = Pick<Member, 'uuid' | 'addresses'>;
 
 const fileSchema = z.object({format: formatSchema, names: z.record(z.string(), addressSchema)});
 
@@ -31,7 +31,7 @@ export const parsePeerNames = (bytes: Uint8Array = new Uint8Array()): PeerNames 
 };
 
 /** Moves a node's recorded name to the front of its addresses, if it is still one of them. */
-export const withRecordedName = <T extends NamedNode>(node: T, names: PeerNames): T => {
+export const withRecordedName = <T extends AddressedNode>(node: T, names: PeerNames): T => {
 	const name = names[node.uuid];
 	return name !== undefined && node.addresses.includes(name)
 		? {...node, addresses: [...new Set([name, ...node.addresses])]}
@@ -39,7 +39,7 @@ export const withRecordedName = <T extends NamedNode>(node: T, names: PeerNames)
 };
 
 /** Collects the first address of each node. */
-export const collectNames = (nodes: readonly NamedNode[]): PeerNames =>
+export const collectNames = (nodes: readonly AddressedNode[]): PeerNames =>
 	Object.fromEntries(
 		nodes.flatMap(({uuid, addresses: [name]}) => (name === undefined ? [] : [[uuid, name] as const])),
 	);
