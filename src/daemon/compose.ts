@@ -83,7 +83,8 @@ export class Components {
 			peers: peerPortOf(client, self),
 			log,
 			lockCheck,
-			isListening: () => this.inotifyReplay.isWatched || this.cluster.plugins.hasHooks,
+			hasOtherUsers: () =>
+				this.inotifyReplay.isWatched || this.cluster.plugins.hasHooks || this.store.transactions.isBusy,
 			atStep: createPauseHook(process.env['HEKAFS_PAUSE_DIR'], log),
 			...systemClock,
 		}));

@@ -46,8 +46,8 @@ export interface ControllerPorts extends ControllerClock {
 	readonly peers: PeerPort;
 	/** Undefined if no later hekafsd can take over from this one. */
 	readonly lockCheck?: LockCheckStore | undefined;
-	/** Whether inotify watchers or hooks on this node wait for remote changes. Default: false. */
-	readonly isListening?: () => boolean;
+	/** Whether inotify watchers, hooks or a transaction need the mount, none of which sends FUSE requests. Default: false. */
+	readonly hasOtherUsers?: () => boolean;
 	/** Writes one line to the log. */
 	readonly log: (text: string) => void;
 	/**
@@ -174,8 +174,8 @@ export class ControllerState {
 	}
 
 	get #hasNoUsers(): boolean {
-		const {overlay, isListening} = this.ports;
-		return overlay.idleForMs() >= IDLE_AFTER_MS && isListening?.() !== true;
+		const {overlay, hasOtherUsers} = this.ports;
+		return overlay.idleForMs() >= IDLE_AFTER_MS && hasOtherUsers?.() !== true;
 	}
 
 	/**

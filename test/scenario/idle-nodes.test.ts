@@ -127,7 +127,7 @@ test('the first user of a deferred node gets the full write wait, however long t
 test('nodes with locks, watchers or hooks never defer, nor does any node of a cluster of eight', async t => {
 	const run = await startSteadyCluster();
 	Object.assign(run.cluster.daemon(4).node.ports.overlay, {hasLocks: () => true});
-	Object.assign(run.cluster.daemon(6).node.ports, {isListening: () => true});
+	Object.assign(run.cluster.daemon(6).node.ports, {hasOtherUsers: () => true});
 	await run.require(RETIRE);
 	t.deepEqual(nodesOnOldSet(run), [8, 10]);
 	const small = await startSteadyCluster(8);

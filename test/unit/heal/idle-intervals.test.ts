@@ -16,7 +16,7 @@ test('slows background work on an unused node, except work that a server does fo
 	t.is(intervalOn(1, 60_000), 3000);
 	t.is(run.cluster.daemon(1).node.scaleInterval(1000, 'the cluster'), 1000);
 	t.is(run.cluster.daemon(2).node.scaleInterval(1000, 'the cluster'), 1000, 'it was used ten seconds ago');
-	Object.assign(run.cluster.daemon(2).node.ports, {isListening: () => true});
+	Object.assign(run.cluster.daemon(2).node.ports, {hasOtherUsers: () => true});
 	t.is(intervalOn(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
