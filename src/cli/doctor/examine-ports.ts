@@ -59,7 +59,7 @@ const enableIpv6Remedy = ({self, ipv4Only = [], keys}: Observations): Remedy => 
 	const isUnset = ipv4Only.includes('glusterd.vol');
 	const stopGlusterd = self.units.includes('glusterd')
 		? ''
-		: 'while kill $(pidof glusterd) 2>/dev/null; do sleep 1; done && ';
+		: 'while kill $(pgrep -x --ns $$ --nslist pid glusterd) 2>/dev/null; do sleep 1; done && ';
 	const restartHekafsd =
 		self.runIsDefault && self.units.includes('hekafsd')
 			? 'systemctl restart hekafsd'
