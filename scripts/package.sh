@@ -89,6 +89,8 @@ cp -R "$root/packaging" "$tree/packaging"
 rm -rf "$tree"/packaging/{debian,node-24,install-units}
 cp -R "$root/docs" "$root/examples" "$root/README.md" "$root/dist/man" "$root/dist/completion" "$tree"
 cp "$root/CHANGELOG.md" "$tree/docs"
+# hekafs.conf names this link. A change of that file would make dpkg prompt during an upgrade.
+ln -s reference/INTERFACE.md "$tree/docs"
 write_debian_files
 # debhelper's names for the units that it enables and starts.
 mv "$tree/packaging/systemd/hekafsd.service" "$tree/debian/hekafs.hekafsd.service"
