@@ -80,6 +80,14 @@ nativeTest(NEEDS, 'an IPv6-only cluster forms, fails over, moves a server and re
 	const bricks = await describeBricks(hosts);
 	await addAddress(h3, moved);
 	await h3.run(['ip', 'address', 'del', `${PREFIX}3/64`, 'dev', 'eth0']);
+	// While its mount waits for h3, a node reads from its mirror.
+	for (const host of [h1, h2])
+		await waitFor(
+			async () =>
+				/\tup[^]*\tdown/.test(await host.readFile(`${ROOT}/.hekafs/servers`)) &&
+				(await fetchStatus(host)).health === 'degraded',
+			{what: `${host.name} continues without h3`},
+		);
 	await assertReplicates(t, h1, h2, 'without h3');
 	const {command} = await waitForAdvice(h3, 'address-changed', /do not reach this node/);
 	t.is(command, `hfs_config set-address ${moved}`);
