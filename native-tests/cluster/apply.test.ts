@@ -133,6 +133,36 @@ done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
 const ROTATIONS = 20;
 
+/** Replaces a file while another mount looks it up, until lookups there return wrong times (GLUSTER.md G40). */
+const PROVOKE_WRONG_TIMES = `mkdir -p ${ROOT}/raced; cd ${ROOT}/raced
+for i in $(seq 60); do echo $i >new; mv new file
+	mtime() { stat -c %.9Y --cached=$1 /run/hekafs/gen/*/raced/file; }
+	[ "$(mtime always)" = "$(mtime never)" ] || { echo "after $i renames"; break; }
+done`;
+const POLL_NAME = `import glob, os
+path = glob.glob('/run/hekafs/gen/*')[0] + '/raced/file'
+for _ in range(200000): os.path.exists(path)`;
+
+nativeTest(
+	NEEDS,
+	'a file that was replaced during a lookup has its own times, and causes no conflict',
+	async t => {
+		const cluster = await useCluster(t);
+		const h1 = cluster.host(1);
+		{
+			await using _poller = await cluster.host(2).spawn(['python3', '-c', POLL_NAME]);
+			t.log(`wrong times: ${(await h1.shell(PROVOKE_WRONG_TIMES)) || 'never'}`);
+		}
+		// A sole writer reads from the servers under a lease.
+		const times = await h1.shell(
+			`cd ${ROOT}/raced; for i in $(seq 10); do echo >>other; stat -c %.9Y file file file; done | sort -u`,
+		);
+		t.is(times, await h1.shell(`stat -c %.9Y --cached=never ${ROOT}/raced/file`));
+		await h1.shell('mkdir /srv/raced; echo applied >/srv/raced/file');
+		await runHfsConfig(h1, 'apply', '/srv/raced', 'raced', '--yes');
+	},
+);
+
 nativeTest(
 	[...NEEDS, 'haproxy'],
 	'rotates a certificate with its key under HAProxy, and rolls back a failed reload',

@@ -27,8 +27,11 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
 			if (known.stat(parent, name, generation)) return ctx.entry(parent, name, caller);
 			const entry = ctx.lookUpEntry(directory, parent, name, caller);
-			if (!isErrno(entry)) known.add(parent, name, entry);
-			return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
+			if (isErrno(entry)) return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
+			known.add(parent, name, entry);
+			// These can be the times of a replaced file (GLUSTER.md G40), so the kernel must get them with GETATTR.
+			const mayBeWrong = entry.attrTimeoutMs > 0 && inodes.getType(entry.nodeid) !== S_IFDIR;
+			return mayBeWrong ? {...entry, attrTimeoutMs: 0} : entry;
 		});
 
 	/**

@@ -1,6 +1,7 @@
 /** Compares the tree with the state on which a transaction's changes are based. Runs behind the barrier. */
 import {open} from 'node:fs/promises';
 import {
+	assumeBytePath,
 	getBaseName,
 	getParentPath,
 	type BytePath,
@@ -11,10 +12,12 @@ import {
 } from '../../system/util/byte-path.ts';
 import {toScannedFile} from '../backup/scan.ts';
 import {MIRROR_TREE_NAME} from '../mirror/record.ts';
+import {isErrno} from '../../system/posix/errno.ts';
+import {lookUp} from '../mirror/source.ts';
 import {listNames, readRecordAt} from '../mirror/store.ts';
 import {METADATA_DIRECTORY} from '../lease/protocol.ts';
 import {formatStamp, type TransactionRequest, isUnmanaged} from './manifest.ts';
-import {TransactionVolume, withDirectory, mapSettled, lookUpName} from './volume.ts';
+import {TransactionVolume, withDirectory, mapSettled, requireMissing} from './volume.ts';
 
 /** A mirror that has every change, except at and below the outdated paths. */
 export interface ProvedMirror {
@@ -98,8 +101,10 @@ export const compareTree = async (
 		},
 	);
 	await volume.forEach('', [...paths], getParentPath, async (path, fd) => {
-		const statx = await lookUpName(fd, getBaseName(path));
-		if (statx !== null) found.set(path, statx);
+		// A lookup alone can return the times of a replaced file (GLUSTER.md G40).
+		using entry = await lookUp(fd, getBaseName(path) || assumeBytePath('.'), true);
+		if (isErrno(entry.statx)) await requireMissing(entry.statx, fd, getBaseName(path));
+		else found.set(path, entry.statx);
 	});
 	for (const path of paths)
 		if (!found.has(path) || formatStamp(toScannedFile(found.get(path)!)) !== expected.get(path))
