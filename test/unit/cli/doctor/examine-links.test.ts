@@ -63,3 +63,10 @@ test('calls a server unresponsive only if the other servers have lost it too', t
 	t.deepEqual(codes(true, false), ['node-unresponsive']);
 	t.deepEqual(codes(false, true), ['node-unresponsive']);
 });
+
+test('takes a member that lacks a needed server for a consequence of its lossy link', t => {
+	const reasons = [{code: 'server-needed', text: 'cannot serve without alpha', remedy: 'Start it.'}] as const;
+	const beta = {...BETA, report: asObserved(doctorReport({health: 'refusing'}, ...reasons))};
+	t.deepEqual(findingCodes(observe(withLink(beta), withLink(GAMMA))), ['server-needed']);
+	t.deepEqual(findingCodes(observe(withLink(beta, LOSSY), withLink(GAMMA))), ['packet-loss']);
+});
