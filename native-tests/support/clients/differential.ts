@@ -10,7 +10,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {type ExecutionContext} from 'ava';
 import {Agent, type Answer, type Call} from './agent.ts';
-import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
+import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
 import {crossesTopLevel, RandomCalls} from './random-calls.ts';
@@ -69,9 +69,25 @@ class Comparison {
 		await this.#compareUncounted(node, call);
 	}
 
-	async #compareUncounted({host, agent, reference}: TestNode, call: Call): Promise<void> {
+	/**
+	 * During the partition, h1 only reads, and a new name gives ENOTCONN there until h2 has healed it (GLUSTER.md G27). Its
+	 * first other answer must be right.
+	 */
+	async #perform(node: TestNode, call: Call): Promise<Answer> {
+		if (!this.#isPartitioned || node !== this.#nodes[0]) return node.agent.call(...call);
+		return waitFor(
+			async () => {
+				const answer = await node.agent.call(...call);
+				return isDeepStrictEqual(answer, {errno: 'ENOTCONN'}) ? undefined : answer;
+			},
+			{what: `h1 answers ${call.join(' ')}`},
+		);
+	}
+
+	async #compareUncounted(node: TestNode, call: Call): Promise<void> {
+		const {host, reference} = node;
 		const atMs = (performance.now() - this.#startMs).toFixed(1);
-		const [actual, expected] = await Promise.all([agent.call(...call), reference.call(...call)]);
+		const [actual, expected] = await Promise.all([this.#perform(node, call), reference.call(...call)]);
 		this.#recent.push(
 			`#${this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
 		);
@@ -164,6 +180,13 @@ class Comparison {
 		await this.compareTrees();
 		for (const {host} of [reader, writer]) await host.healNet();
 		for (const {host} of this.#nodes) await waitForSentinel(host, 'healthy', true);
+		// AFR moves the former name of a renamed file here. It is usually gone by now; no mirror notices a later removal.
+		const listFormerNames = async (): Promise<string> =>
+			reader.host.shell('ls /var/lib/hekafs/bricks/*/.glusterfs-anonymous-inode-* 2>/dev/null || true');
+		if ((await listFormerNames()) !== '') {
+			await waitFor(async () => (await listFormerNames()) === '', {what: 'h1 has removed the former names'});
+			await runHfsConfig(reader.host, 'rescan');
+		}
 		this.#isPartitioned = false;
 	}
 
