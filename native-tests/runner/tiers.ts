@@ -191,12 +191,14 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 			...{cluster: nativeJobs(SMOKE), mount: nativeJobs(SINGLE_NODE), unit: []}[ability],
 		],
 		all,
-		soak: [...all, ...(isSelected('native-tests/crash/main.ts') ? [crashes] : [])],
+		soak: all,
 		unit: [...lint, ...unit],
 		scenario: schedules,
 		native,
 		'node-24': node24,
 		'other-gluster': otherGluster,
 	};
-	return jobs[tier].toSorted((a, b) => b.load - a.load);
+	const sorted = jobs[tier].toSorted((a, b) => b.load - a.load);
+	// The crash cases take most of an hour, and would delay every other result.
+	return tier === 'soak' && isSelected('native-tests/crash/main.ts') ? [...sorted, crashes] : sorted;
 };
