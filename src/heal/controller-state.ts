@@ -128,6 +128,8 @@ export class ControllerState {
 	onMountChange: () => void = () => undefined;
 	/** The target set of the change that this node is coordinating. */
 	acting: SetId | undefined;
+	/** The target set of the last change whose finalization found the decision `go`. */
+	committed: SetId | undefined;
 	/** The node that last sent a request for a change of the server set. */
 	lastCoordinator: NodeUuid | undefined;
 	/** When the coordinator of the locally pending change last showed a sign of life. */

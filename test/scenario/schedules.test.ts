@@ -72,6 +72,14 @@ test.serial('converges if a leaving server crashes right after archiving its bri
 	await t.notThrowsAsync(new ScheduleRun(scripted.CRASH_AFTER_ARCHIVE).execute());
 });
 
+test.serial('requests for another attempt do not delay the finalization of a change', async t => {
+	await t.notThrowsAsync(new ScheduleRun(scripted.COMPETING_ATTEMPTS).execute());
+});
+
+test.serial('the next server completes a decided change if the first cannot', async t => {
+	await t.notThrowsAsync(new ScheduleRun(scripted.FAILING_FINALIZATION).execute());
+});
+
 test.serial('servers that return after a recovery follow it, even from a later epoch', async t => {
 	for (const schedule of [scripted.RETURN_AFTER_RECOVERY, scripted.RECOVERY_FROM_OLD_EPOCH])
 		await t.notThrowsAsync(new ScheduleRun(schedule).execute());

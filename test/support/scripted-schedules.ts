@@ -1,4 +1,5 @@
 /** Schedules that are too rare among the random ones. Each depends on one protection of the protocol. */
+import {InvariantViolation} from './cluster-checks.ts';
 import {type Schedule, type ScheduleRun} from './simulated-schedule.ts';
 
 /** Time for all nodes to notice a fault, and to write each file several times. */
@@ -102,4 +103,33 @@ export const CRASH_AFTER_ARCHIVE = script(3, [1, 2, 3], async run => {
 	run.cluster.crashAt = (_daemon, call, phase) =>
 		call === 'archive' && phase === 'after' ? 'process' : undefined;
 	await run.request({kind: 'retire', node: 1, subject: 1});
+});
+
+/** Each server has recorded another attempt. Server 2 keeps requesting votes on the one that cannot be decided. */
+export const COMPETING_ATTEMPTS = script(3, [1, 2], async run => {
+	run.cluster.deliveryOf = (from, _to, {kind}) =>
+		from.machine.number === 2 && kind === 'change' ? 'lost' : 'delivered';
+	run.submit({kind: 'retire', node: 2, subject: 2});
+	await run.advanceToStep('prepareServers');
+	await run.advance(1000);
+	await powerOff(run, 2);
+	await run.advance(2 * RECOVER_MS);
+	run.submit({kind: 'retire', node: 1, subject: 2});
+	await run.advanceToStep('removeChange');
+	await powerOff(run, 1);
+	run.start(2);
+	await run.advance(RECOVER_MS);
+});
+
+/** The coordinator crashes after the vote, and the first server to finalize the change cannot mount. */
+export const FAILING_FINALIZATION = script(4, [1, 2, 3], async run => {
+	const {cluster} = run;
+	run.submit({kind: 'serve', node: 4});
+	await run.advanceToStep('writeRecord');
+	cluster.crash(4);
+	cluster.daemon(1).node.ports.mounts.mount = async () => Promise.reject(new Error('cannot mount'));
+	await run.advance(2 * RECOVER_MS);
+	if (cluster.machine(2).state?.pending !== null)
+		throw new InvariantViolation('no convergence: no other server has completed the change');
+	cluster.crash(1);
 });

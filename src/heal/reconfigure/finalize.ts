@@ -1,7 +1,7 @@
 /** Finalizes an interrupted or failed change: completes it if the old server set decided `go`, and rolls it back otherwise. */
 import {describeError, HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
-import {hasServer, isSameSet} from '../../membership/server-set.ts';
+import {computeSetId, hasServer, isSameSet} from '../../membership/server-set.ts';
 import {
 	evaluateAccepts,
 	evaluatePromises,
@@ -25,9 +25,14 @@ export const finalizeChange = async (
 	node: ControllerState,
 	change: SetChange,
 ): Promise<ChangeDecision | 'moved'> => {
-	const decision = await obtainDecision(node, change);
+	const target = computeSetId(change.to);
+	// Each ballot postpones the finalization by the other servers, which must take over if the completion keeps failing.
+	const decision = node.committed === target ? 'go' : await obtainDecision(node, change);
 	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${decision}`);
-	if (decision === 'go') await completeChange(node, change);
+	if (decision === 'go') {
+		node.committed = target;
+		await completeChange(node, change);
+	}
 	if (decision === 'abort') {
 		const others = change.from.servers.map(s => s.uuid).filter(uuid => uuid !== node.self);
 		await Promise.all([rollBack(node, change), requestVotes(node, change, {kind: 'abandon'}, others)]);

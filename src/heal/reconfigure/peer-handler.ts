@@ -3,7 +3,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {TWO_FILESYSTEMS_REMEDY} from '../../membership/reasons.ts';
-import {hasServer, type ServerSet} from '../../membership/server-set.ts';
+import {hasServer, isSameSet, type ServerSet} from '../../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest} from '../../membership/vote.ts';
 import {switchOver} from '../switch-mount.ts';
 import {type ClusterReadiness, requireLocksReclaimed, requireReady} from '../readiness.ts';
@@ -112,7 +112,10 @@ export class PeerHandler {
 					remedy: 'Another server set change came first. Check `hfs_config status`.',
 				},
 			);
-		node.coordinatorSeenAtMs = node.ports.now();
+		// Requests for a competing attempt are repeated until the pending one is finalized, so they must not delay that.
+		const pending = node.state?.pending?.change.to;
+		if (pending === undefined || isSameSet(pending, change.to) || isSameSet(pending, change.from))
+			node.coordinatorSeenAtMs = node.ports.now();
 		node.lastCoordinator = from;
 		switch (question.kind) {
 			case 'prepare':
