@@ -129,7 +129,8 @@ modules_current() {
 install_modules() {
 	modules_current && return 0
 	say "installing the npm modules"
-	(cd "$root" && npm ci --no-audit --no-fund --loglevel error) || fail "npm ci failed in $root" "Its messages are above; is the npm registry reachable? (npm ping)"
+	# Unlike Debian's Node.js, the pinned one ignores the machine's certificates, which a proxy or registry may need.
+	(cd "$root" && NODE_USE_SYSTEM_CA=1 npm ci --no-audit --no-fund --loglevel error) || fail "npm ci failed in $root" "Its messages are above; is the npm registry reachable? (npm ping)"
 }
 
 # Downloads only through npm, verified by the lock file.
