@@ -47,7 +47,7 @@ const findViolation = async (schedule: Schedule, bug: PlantedBug): Promise<strin
 
 test.serial('no schedule violates P1, P2 or P3, and each converges', async t => {
 	// run-tests runs this test at idle priority.
-	t.timeout(3_000_000);
+	t.timeout(3000 * Math.max(COUNT, 1000));
 	const counts = new Map<string, number>();
 	let writes = 0;
 	for (let seed = SEED; seed < SEED + COUNT; seed++) {
