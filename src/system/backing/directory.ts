@@ -683,8 +683,7 @@ export class BackingDirectory {
 	async close(): Promise<void> {
 		await this.#appendFiles.close();
 		await this.#tails.close();
-		for (const fd of this.#locks.values()) await pooled.close(fd);
-		this.#locks.clear();
+		for (const path of this.#locks.keys()) await this.unlock(path).catch(() => undefined);
 		this.#directoryCache.clear();
 		if (this.#rootFd !== undefined) await pooled.close(this.#rootFd);
 		this.#rootFd = undefined;

@@ -217,19 +217,20 @@ test('excludes another backing from a lock until it is released', async t => {
 	t.true(await backing.call('tryLock', ['l'], T));
 });
 
-test('releases a lock whose descriptor a child process has inherited', async t => {
-	const {root, backing} = await setUp(t);
-	await using other = openBacking({root});
-	t.true(await backing.call('tryLock', ['l'], T));
-	const fds = await readdir('/proc/self/fd');
-	const targets = await Promise.all(fds.map(async fd => readlink(`/proc/self/fd/${fd}`).catch(() => '')));
-	const child = spawn('cat', {
-		stdio: ['pipe', 'ignore', 'ignore', Number(fds[targets.indexOf(join(root, 'l'))])],
+for (const action of ['unlock', 'close'])
+	test(`${action} releases a lock whose descriptor a child process has inherited`, async t => {
+		const {root, backing} = await setUp(t);
+		await using other = openBacking({root});
+		t.true(await backing.call('tryLock', ['l'], T));
+		const fds = await readdir('/proc/self/fd');
+		const targets = await Promise.all(fds.map(async fd => readlink(`/proc/self/fd/${fd}`).catch(() => '')));
+		const child = spawn('cat', {
+			stdio: ['pipe', 'ignore', 'ignore', Number(fds[targets.indexOf(join(root, 'l'))])],
+		});
+		t.teardown(() => void child.stdin?.end());
+		await (action === 'unlock' ? backing.call('unlock', ['l'], T) : backing[Symbol.asyncDispose]());
+		t.true(await other.call('tryLock', ['l'], T));
 	});
-	t.teardown(() => void child.stdin?.end());
-	await backing.call('unlock', ['l'], T);
-	t.true(await other.call('tryLock', ['l'], T));
-});
 
 /** Large enough that reading takes much longer than a millisecond. */
 const BIG_BYTES = 1 << 26;
