@@ -3,7 +3,7 @@
 The outputs for two filesystems can be compared: a result is a value or an errno name, and does not depend on the time, inode
 numbers or the directory's name. Needs root. The argument is the directory to run in.
 """
-import ctypes, errno, fcntl, json, mmap, os, signal, socket, stat, struct, sys, time
+import ctypes, errno, fcntl, json, mmap, os, re, signal, socket, stat, struct, sys, time
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 USER, GROUP, OTHER, MEMBER = 4101, 4201, 4102, 4202
@@ -520,7 +520,9 @@ def appending_and_other_handles():
     os.pwrite(append, b'#', 0)
     answers += [read('f')]
     mapped = os.open('f', os.O_RDWR | os.O_APPEND)
-    with mmap.mmap(mapped, 3) as memory:
+    # Older kernels refuse to map a FUSE file that is open for direct I/O (docs/reference/FILESYSTEM.md).
+    can_map = [int(n) for n in re.findall(r'\d+', os.uname().release)[:2]] >= [6, 6]
+    with mmap.mmap(mapped if can_map else os.open('f', os.O_RDWR), 3) as memory:
         memory[0:3] = b'map'
         memory.flush()
         os.write(mapped, b'end')
