@@ -279,6 +279,7 @@ export class ControllerState {
 			const result = vote({set, closed, pending}, change, request);
 			const {voter} = result;
 			({response} = result);
+			if (voter.pending?.change !== pending?.change) this.coordinatorSeenAtMs = this.ports.now();
 			const isChanged = voter.pending !== pending || voter.closed !== closed || voter.set !== set;
 			return isChanged ? {...state, ...voter} : state;
 		});

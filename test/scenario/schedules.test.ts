@@ -80,6 +80,10 @@ test.serial('the next server completes a decided change if the first cannot', as
 	await t.notThrowsAsync(new ScheduleRun(scripted.FAILING_FINALIZATION).execute());
 });
 
+test.serial('a decided change succeeds if only its coordinator cannot switch over', async t => {
+	await t.notThrowsAsync(new ScheduleRun(scripted.FAILING_SWITCHOVER).execute());
+});
+
 test.serial('servers that return after a recovery follow it, even from a later epoch', async t => {
 	for (const schedule of [scripted.RETURN_AFTER_RECOVERY, scripted.RECOVERY_FROM_OLD_EPOCH])
 		await t.notThrowsAsync(new ScheduleRun(schedule).execute());

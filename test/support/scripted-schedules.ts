@@ -133,3 +133,14 @@ export const FAILING_FINALIZATION = script(4, [1, 2, 3], async run => {
 		throw new InvariantViolation('no convergence: no other server has completed the change');
 	cluster.crash(1);
 });
+
+/** A step after the vote fails once. The coordinator then switches all nodes over, except itself. */
+export const FAILING_SWITCHOVER = script(3, [1, 2], async run => {
+	const {cluster} = run;
+	cluster.daemon(3).node.ports.overlay.switchTo = async () => Promise.reject(new Error('cannot switch'));
+	cluster.onLog = (_daemon, text) => {
+		if (text.includes(', writeRecord: ')) throw new Error('cannot write');
+	};
+	await run.require({kind: 'serve', node: 3});
+	cluster.crash(3);
+});

@@ -27,7 +27,9 @@ export const finalizeChange = async (
 ): Promise<ChangeDecision | 'moved'> => {
 	const target = computeSetId(change.to);
 	// Each ballot postpones the finalization by the other servers, which must take over if the completion keeps failing.
-	const decision = node.committed === target ? 'go' : await obtainDecision(node, change);
+	// A running command does repeat its ballot, to learn whether the others have switched over.
+	const isDecided = node.committed === target && node.acting === undefined;
+	const decision = isDecided ? 'go' : await obtainDecision(node, change);
 	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${decision}`);
 	if (decision === 'go') {
 		node.committed = target;

@@ -114,8 +114,7 @@ export class PeerHandler {
 			);
 		// Requests for a competing attempt are repeated until the pending one is finalized, so they must not delay that.
 		const pending = node.state?.pending?.change.to;
-		if (pending === undefined || isSameSet(pending, change.to) || isSameSet(pending, change.from))
-			node.coordinatorSeenAtMs = node.ports.now();
+		if (pending !== undefined && isSameSet(pending, change.to)) node.coordinatorSeenAtMs = node.ports.now();
 		node.lastCoordinator = from;
 		switch (question.kind) {
 			case 'prepare':
