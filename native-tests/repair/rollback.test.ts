@@ -1,5 +1,5 @@
 /** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
-import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -50,7 +50,9 @@ nativeTest(
 		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h3)), {
 			what: 'h3 logs the rollback',
 		});
-		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back content is never read');
+		// If the first mount takes longer than START_GRACE_MS, reads come from the mirror, which was restored too.
+		await waitForSentinel(h3, 'writable', true);
+		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
 		await waitFor(async () => (await fetchStatus(h1)).set?.epoch === 5, {
 			intervalMs: 500,
 			what: 'h3 has left and joined again',
