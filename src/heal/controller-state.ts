@@ -129,10 +129,10 @@ export class ControllerState {
 	/** The target set of the change that this node is coordinating. */
 	acting: SetId | undefined;
 	/** The target set of the last change whose finalization found the decision `go`. */
-	committed: SetId | undefined;
+	decidedTarget: SetId | undefined;
 	/** The node that last sent a request for a change of the server set. */
 	lastCoordinator: NodeUuid | undefined;
-	/** When the coordinator of the locally pending change last showed a sign of life. */
+	/** When the pending change was recorded, or a node last reported it or sent a request for it. */
 	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;

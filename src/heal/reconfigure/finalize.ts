@@ -28,11 +28,11 @@ export const finalizeChange = async (
 	const target = computeSetId(change.to);
 	// Each ballot postpones the finalization by the other servers, which must take over if the completion keeps failing.
 	// A running command does repeat its ballot, to learn whether the others have switched over.
-	const isDecided = node.committed === target && node.acting === undefined;
-	const decision = isDecided ? 'go' : await obtainDecision(node, change);
+	const skipsBallot = node.decidedTarget === target && node.acting === undefined;
+	const decision = skipsBallot ? 'go' : await obtainDecision(node, change);
 	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${decision}`);
 	if (decision === 'go') {
-		node.committed = target;
+		node.decidedTarget = target;
 		await completeChange(node, change);
 	}
 	if (decision === 'abort') {
