@@ -3,6 +3,7 @@
  * HEKAFS_SCHEDULES is the number of random schedules, and HEKAFS_SEED the seed of the first.
  */
 import test from 'ava';
+import {isOrphaned} from '../../src/heal/reconfigure/finalize.ts';
 import {describeError} from '../../src/system/errors.ts';
 import {InvariantViolation} from '../support/cluster-checks.ts';
 import {PLANTED_BUGS, type PlantedBug} from '../support/planted-bugs.ts';
@@ -82,6 +83,18 @@ test.serial('the next server completes a decided change if the first cannot', as
 
 test.serial('a decided change succeeds if only its coordinator cannot switch over', async t => {
 	await t.notThrowsAsync(new ScheduleRun(scripted.FAILING_SWITCHOVER).execute());
+});
+
+test.serial('a server does not finalize a change that it has just recorded', async t => {
+	const play = async (run: ScheduleRun): Promise<void> => {
+		await run.advance(20_000);
+		const {node} = run.cluster.daemon(1);
+		run.submit({kind: 'serve', node: 3});
+		await run.advance(20_000, () => node.state?.pending != null);
+		t.truthy(node.state?.pending);
+		t.false(isOrphaned(node));
+	};
+	await new ScheduleRun({nodes: 3, servers: [1, 2], seed: 1, play}).execute();
 });
 
 test.serial('servers that return after a recovery follow it, even from a later epoch', async t => {
