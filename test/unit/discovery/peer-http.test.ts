@@ -14,6 +14,7 @@ import {
 	REPORT,
 	startNode,
 } from '../../support/http-node.ts';
+import {reservePort} from '../../support/reserved-port.ts';
 import {memoryCredentials, newKey, NOW, withKey} from '../../support/keys.ts';
 import {makeNodeReport, uuidOf} from '../../support/sets.ts';
 
@@ -57,11 +58,7 @@ test('leaves no listener on a long-lived abort signal', async t => {
 });
 
 test('is silent if the connection is refused', async t => {
-	const server = createTcpServer().listen(0, '127.0.0.1');
-	await once(server, 'listening');
-	const {port} = server.address() as AddressInfo;
-	server.close();
-	await once(server, 'close');
+	const port = await reservePort(t);
 	t.regex(problem(await poll(port)), /^silent: 127.0.0.1:\d+: .*ECONNREFUSED/);
 });
 

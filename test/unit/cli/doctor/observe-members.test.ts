@@ -21,6 +21,7 @@ import {
 	startNode,
 	type HttpNode,
 } from '../../../support/http-node.ts';
+import {reservePort} from '../../../support/reserved-port.ts';
 import {memoryCredentials, newKey} from '../../../support/keys.ts';
 import {probePorts, withReachHandler} from '../../../../src/cluster/api/reach.ts';
 
@@ -84,17 +85,15 @@ test('recognizes a listener without TLS', async t => {
 
 test('an address is attributed to the member whose certificate any of its ports presents', async t => {
 	await using node = await startNode();
-	const gone = await startNode();
-	await gone[Symbol.asyncDispose]();
-	const probes = await probeAddresses([{...MEMBER, uuid: NODE_C}], [gone.port, node.port], credentials);
+	const closed = await reservePort(t);
+	const probes = await probeAddresses([{...MEMBER, uuid: NODE_C}], [closed, node.port], credentials);
 	t.deepEqual(identifyHolders(probes, credentials, NODE_B), [
 		{node: NODE_C, name: '127.0.0.1', ip: '127.0.0.1', holders: [NODE_A]},
 	]);
 });
 
 test('reports the port results of a stopped member and sends no requests', async t => {
-	const gone = await startNode();
-	await gone[Symbol.asyncDispose]();
+	const gone = {port: await reservePort(t)};
 	const [member] = await observeMembers([MEMBER], buildQuery(gone, {set: SET}));
 	t.is(member!.http.result, 'refused');
 	t.deepEqual([member!.report.kind, member!.clock.kind, member!.reach.kind], ['unseen', 'unseen', 'unseen']);

@@ -1,7 +1,7 @@
 /** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
 import {randomBytes, randomUUID} from 'node:crypto';
 import {mkdtemp, readFile, rm} from 'node:fs/promises';
-import {createServer, type ServerResponse} from 'node:http';
+import {type ServerResponse} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -11,6 +11,7 @@ import test, {type ExecutionContext} from 'ava';
 import {type DownloadSender} from '../../../../src/cluster/api/endpoint.ts';
 import {type DownloadPath} from '../../../../src/cluster/api/peer-endpoints.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../../support/http-node.ts';
+import {reservePort} from '../../../support/reserved-port.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
 
 const post = async (port: number, {timeoutMs = 30_000} = {}): Promise<unknown> =>
@@ -32,10 +33,7 @@ const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void
 };
 
 test('reports a refused connection with address, port and remedy', async t => {
-	const server = createServer().listen(0, '127.0.0.1');
-	await new Promise(resolve => server.once('listening', resolve));
-	const {port} = server.address() as AddressInfo;
-	await new Promise(resolve => server.close(resolve));
+	const port = await reservePort(t);
 	const error = await t.throwsAsync(post(port), {instanceOf: HekafsError, code: 'HEKAFS_PEER_UNREACHABLE'});
 	t.true(error.message.includes(`127.0.0.1:${port}`));
 	t.regex(String(error.remedy), new RegExp(`${port}/tcp`));

@@ -34,6 +34,7 @@ import {
 	startNode,
 	type HttpNode,
 } from '../../../support/http-node.ts';
+import {reservePort} from '../../../support/reserved-port.ts';
 import {waitFor} from '../../../../native-tests/support/wait-for.ts';
 import {memoryCredentials, newKey, NOW} from '../../../support/keys.ts';
 import {uuidOf} from '../../../support/sets.ts';
@@ -362,9 +363,9 @@ test('disconnects a client that never finishes its headers, and serves others me
 });
 
 test('names the process that holds the port, serves the socket meanwhile, and takes the port once it is free', async t => {
-	const squatter = await startNode();
+	const tcp = {host: '127.0.0.1', port: await reservePort(t)};
+	const squatter = await startNode({tcp});
 	const problems: Array<string | undefined> = [];
-	const tcp = {host: '127.0.0.1', port: squatter.port};
 	await using node = await startNode({tcp, onPortInUse: problem => problems.push(problem)});
 	t.regex(
 		problems[0]!,
