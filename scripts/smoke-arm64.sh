@@ -40,11 +40,11 @@ make_arm64_disk() {
 	unpack_arm64_packages
 	mkdir "$guest"/{work,clone}
 	mv "$work"/{root,upper,overlay-work,state,glusterd,debs} "$guest/work"
-	(cd "$here/.." && cp -R --parents scripts native-tests/support/clients/posix-answers.py "$guest/clone")
+	(cd "$here/.." && cp -R --parents scripts native-tests/support/{clients/posix-answers,daemon/automount}.py "$guest/clone")
 	cat >"$guest/init" <<INIT
 #!/bin/sh
 export PATH=/usr/sbin:/usr/bin
-mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t devtmpfs dev /dev && modprobe -a fuse overlay &&
+mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t devtmpfs dev /dev && modprobe -a fs-autofs fuse overlay &&
 	stty -onlcr && echo "✔ \$(uname -srm) has booted" && $1 && echo "✔ all checks have passed"
 echo o >/proc/sysrq-trigger
 sleep 60

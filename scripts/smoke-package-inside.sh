@@ -31,6 +31,15 @@ shell "the files are intact and writable" 'grep kept /etc/hekafs/file && echo mo
 step "umount" umount /etc/hekafs
 shell "nothing is mounted, nothing runs" '! grep hekafs /proc/mounts | grep fuse && ! kill -0 "$(cat /run/hekafs/hekafsd.pid 2>/dev/null || echo 999999)"'
 shell "the bare mount point is not writable" '! touch /etc/hekafs/lost'
+# Not every kernel has autofs. The arm64 test boots Debian's kernel, and requires these checks.
+if grep -qw autofs /proc/filesystems; then
+	cp "$(dirname "$0")/../native-tests/support/daemon/automount.py" "$work/debs"
+	shell "an automounter starts" 'python3 /mnt/automount.py /etc/hekafs mount -t hekafs hekafs /etc/hekafs >/tmp/automount.log 2>&1 & echo $! >/tmp/pid'
+	eventually "nothing is mounted before the first access" 'grep waiting /tmp/automount.log && ! grep fuse.hekafs /proc/mounts'
+	shell "the first access mounts the filesystem" 'grep kept /etc/hekafs/file || ! cat /tmp/automount.log'
+	shell "umount leaves the automount in place" 'umount /etc/hekafs && ! grep fuse.hekafs /proc/mounts && grep " /etc/hekafs autofs " /proc/mounts'
+	shell "the automounter stops" 'umount -cil /etc/hekafs && kill "$(cat /tmp/pid)"'
+fi
 step "hekafsd --daemonize" hekafsd --daemonize
 eventually "healthy again" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "dpkg removes it, and says what stays and how to give it up" 'dpkg -r hekafs 2>&1 | tee /tmp/said && grep "^hekafs: .*: /var/lib/hekafs/bricks/" /tmp/said && grep "hfs_config remove smoke$" /tmp/said'

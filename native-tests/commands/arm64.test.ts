@@ -21,9 +21,11 @@ const runSmokeTest = async (t: ExecutionContext, ...options: string[]): Promise<
 
 soakTest(
 	['root', 'debhelper', 'qemu'],
-	'the arm64 package supports bootstrap, upgrade, removal and reinstallation',
+	'the arm64 package supports bootstrap, upgrade, automount, removal and reinstallation',
 	async t => {
-		t.log(await runSmokeTest(t));
+		const output = await runSmokeTest(t);
+		t.log(output);
+		t.regex(output, /✔ the first access mounts the filesystem/);
 	},
 );
 

@@ -1,11 +1,9 @@
 /** Tests the mount(8) and umount(8) helpers with this clone's daemon instead of the installed one. */
-import {spawn} from 'node:child_process';
-import {once} from 'node:events';
-import {chmodSync, mkdirSync, writeFileSync} from 'node:fs';
+import {chmodSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {hekafsdPath, hfsConfigPath, repositoryPath} from '../support/programs.ts';
-import {nativeTest, soakTest} from '../support/requirements.ts';
+import {nativeTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/lab/run-command.ts';
 
 const helper = path.join(repositoryPath, 'packaging/mount.hekafs');
@@ -92,39 +90,3 @@ nativeTest(['root', 'fuse'], 'the unmount helper leaves another daemon alone', a
 	t.is(again.exitCode, 32);
 	t.regex(again.stderr, /no hekafsd serves/);
 });
-
-soakTest(
-	['root', 'fuse', 'autofs'],
-	"an automount mounts on first access, from the automounter's process group",
-	async t => {
-		await using daemon = new LocalDaemon();
-		writeFileSync(path.join(daemon.backing, 'file'), 'inside\n');
-		mkdirSync(daemon.mountpoint);
-		// `mount` writes the wrapper script that replaces the installed hekafsd.
-		await mount(daemon, '-f');
-		const script = path.join(repositoryPath, 'native-tests/support/daemon/automount.py');
-		const program = path.join(daemon.directory, 'hekafsd');
-		const automount = spawn(
-			'python3',
-			[script, daemon.mountpoint, helper, 'hekafs', daemon.mountpoint, '-o', formatMountOptions(daemon)],
-			{
-				stdio: ['ignore', 'pipe', 'inherit'],
-				env: {...process.env, HEKAFSD: program},
-			},
-		);
-		const ended = new Promise(resolve => automount.once('close', resolve));
-		try {
-			await once(automount.stdout, 'data');
-			t.is(daemon.mountedType(), 'autofs', 'nothing is mounted before the first use');
-			const used = await daemon.shell('cat "$1"/file');
-			t.is(used.stdout, 'inside\n', used.stderr);
-			const unmounted = await umount(daemon);
-			t.is(unmounted.exitCode, 0, unmounted.stderr);
-		} finally {
-			automount.kill('SIGKILL');
-			await ended;
-			await daemon.exec(['umount', '-l', daemon.mountpoint]);
-		}
-		t.is(daemon.mountedType(), undefined);
-	},
-);

@@ -86,7 +86,6 @@ const CHECKS = {
 		missing: 'mkfs.btrfs (package btrfs-progs), btrfs in the kernel',
 		check: () => hasProgram('mkfs.btrfs') && hasFilesystem('btrfs'),
 	},
-	autofs: {missing: 'autofs in the kernel', check: () => hasFilesystem('autofs')},
 	ctdb: {
 		missing: 'the helper of the package ctdb',
 		check: () => existsSync('/usr/libexec/ctdb/ctdb_mutex_fcntl_helper'),
