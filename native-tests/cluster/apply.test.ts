@@ -1,5 +1,6 @@
 /** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {
 	listRelease,
@@ -133,35 +134,46 @@ done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
 const ROTATIONS = 20;
 
-/** Replaces a file while another mount looks it up, until lookups there return wrong times (GLUSTER.md G40). */
-const PROVOKE_WRONG_TIMES = `mkdir -p ${ROOT}/raced; cd ${ROOT}/raced
-for i in $(seq 60); do echo $i >new; mv new file
-	mtime() { stat -c %.9Y --cached=$1 /run/hekafs/gen/*/raced/file; }
+/**
+ * Replaces an entry of the directory $1 while another mount looks it up, until lookups return wrong times (GLUSTER.md
+ * G40). $2 is the command that creates the replacement.
+ */
+const PROVOKE_WRONG_TIMES = `mkdir -p ${ROOT}/$1; cd ${ROOT}/$1; directory=$1
+for i in $(seq 60); do eval "$2"; mv new entry
+	mtime() { stat -c %.9Y --cached=$1 /run/hekafs/gen/*/$directory/entry; }
 	[ "$(mtime always)" = "$(mtime never)" ] || { echo "after $i renames"; break; }
 done`;
-const POLL_NAME = `import glob, os
-path = glob.glob('/run/hekafs/gen/*')[0] + '/raced/file'
-for _ in range(200000): os.path.exists(path)`;
+const POLL_NAME = `import glob, os, sys
+path = glob.glob('/run/hekafs/gen/*')[0] + f'/{sys.argv[1]}/entry'
+for _ in range(200000): os.path.lexists(path)`;
 
-nativeTest(
-	NEEDS,
-	'a file that was replaced during a lookup has its own times, and causes no conflict',
-	async t => {
-		const cluster = await useCluster(t);
-		const h1 = cluster.host(1);
-		{
-			await using _poller = await cluster.host(2).spawn(['python3', '-c', POLL_NAME]);
-			t.log(`wrong times: ${(await h1.shell(PROVOKE_WRONG_TIMES)) || 'never'}`);
-		}
-		// A sole writer reads from the servers under a lease.
-		const times = await h1.shell(
-			`cd ${ROOT}/raced; for i in $(seq 10); do echo >>other; stat -c %.9Y file file file; done | sort -u`,
-		);
-		t.is(times, await h1.shell(`stat -c %.9Y --cached=never ${ROOT}/raced/file`));
-		await h1.shell('mkdir /srv/raced; echo applied >/srv/raced/file');
-		await runHfsConfig(h1, 'apply', '/srv/raced', 'raced', '--yes');
-	},
-);
+for (const [kind, create] of Object.entries({file: 'echo $i >new', symlink: 'ln -s $i new'}))
+	nativeTest(
+		NEEDS,
+		`a ${kind} that was replaced during a lookup has its own times, and causes no conflict`,
+		async t => {
+			const cluster = await useCluster(t);
+			const h1 = cluster.host(1);
+			const raced = `raced-${kind}`;
+			{
+				await using _poller = await cluster.host(2).spawn(['python3', '-c', POLL_NAME, raced]);
+				t.log(`wrong times: ${(await h1.shell(PROVOKE_WRONG_TIMES, [raced, create])) || 'never'}`);
+			}
+			const readMtime = async (root = ROOT): Promise<string> =>
+				h1.shell(`stat -c %.9Y --cached=never ${root}/${raced}/entry`);
+			const mtime = await readMtime('/run/hekafs/gen/*');
+			// A sole writer reads from the servers under a lease.
+			const leased = await h1.shell(
+				`cd ${ROOT}/${raced}; for i in $(seq 10); do echo >>other; stat -c %.9Y entry entry entry; done | sort -u`,
+			);
+			t.is(leased, mtime);
+			await waitFor(async () => (await listAnnouncements(h1)).length === 0, {what: 'no node writes'});
+			await readUntilMirrorServes(h1, readMtime);
+			t.is(await readMtime(), mtime, 'from the mirror');
+			await h1.shell(`mkdir /srv/${raced}; echo applied >/srv/${raced}/entry`);
+			await runHfsConfig(h1, 'apply', `/srv/${raced}`, raced, '--yes');
+		},
+	);
 
 nativeTest(
 	[...NEEDS, 'haproxy'],

@@ -176,7 +176,7 @@ class MountReader {
 		const fd = await openAt(parent, name, O.RDONLY | O.NONBLOCK);
 		if (isErrno(fd)) return fd;
 		try {
-			const [statx, xattrs] = [await statAt(fd, '', true), await readXattrsAt(fd, '')];
+			const [statx, xattrs] = [await statAt(fd, '', true), await readXattrsAt(fd)];
 			if (isErrno(statx)) return statx;
 			if (isErrno(xattrs)) return xattrs;
 			if (getFileType(statx) !== type) return Errno.ESTALE;

@@ -263,7 +263,7 @@ export class TreeScanner {
 			: null;
 		return this.#atInode(path, inode, flags, async (fd, statx) => {
 			const attributes = readAttributes(statx);
-			const xattrs = canOpen ? await readXattrsAt(fd, '') : [];
+			const xattrs = canOpen ? await readXattrsAt(fd) : [];
 			if (isErrno(xattrs)) return orThrow(xattrs, 'getxattr') as never;
 			const isTooLarge = attributes.size > this.#options.fileLimitBytes;
 			const readFile = async () =>

@@ -353,7 +353,7 @@ export class Scan {
 		if (isErrno(statx)) return statx;
 		const record = await readRecordAt(mirror, '');
 		if (this.#isCurrent(record, statx)) return statx;
-		const xattrs = await readXattrsAt(source, '');
+		const xattrs = await readXattrsAt(source);
 		if (isErrno(xattrs)) return xattrs;
 		await this.#prepareChange(path, record, statx);
 		this.#checkCanContinue();

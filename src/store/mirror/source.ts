@@ -123,13 +123,11 @@ export async function* readDirectory(
 
 /**
  * Reads the xattrs that are visible to users, or returns a negative errno.
- * @param name Empty for the descriptor's own file.
+ * @param fd May be opened with O_PATH. A symbolic link is then not followed.
  */
-export const readXattrsAt = async (fd: number, name: BytePath): Promise<readonly Xattr[] | Errno> => {
-	const path = buildFdPath(fd, name);
-	const [list, get] =
-		name === '' ? [pooled.listxattr, pooled.getxattr] : [pooled.llistxattr, pooled.lgetxattr];
-	const names = await pooled.readXattrBytes(async into => list(path, into, into.length));
+export const readXattrsAt = async (fd: number): Promise<readonly Xattr[] | Errno> => {
+	const path = procFdPath(fd);
+	const names = await pooled.readXattrBytes(async into => pooled.listxattr(path, into, into.length));
 	if (isErrno(names)) return names === Errno.EOPNOTSUPP ? [] : names;
 	const found: Xattr[] = [];
 	for (const each of names
@@ -138,7 +136,7 @@ export const readXattrsAt = async (fd: number, name: BytePath): Promise<readonly
 		.map(assumeBytePath)
 		.map(toCString)
 		.filter(isUserVisibleXattr)) {
-		const value = await pooled.readXattrBytes(async into => get(path, each, into, into.length));
+		const value = await pooled.readXattrBytes(async into => pooled.getxattr(path, each, into, into.length));
 		if (!isErrno(value)) found.push({name: each, value});
 		else if (value !== Errno.ENODATA) return value;
 	}
@@ -182,7 +180,7 @@ const readUntilStable = async (fd: number, sink: ContentSink): Promise<FileRecor
 		await sink.expect(getSize(before));
 		const content = await readContent(fd, getSize(before), sink);
 		if (isErrno(content)) return content;
-		const xattrs = await readXattrsAt(fd, '');
+		const xattrs = await readXattrsAt(fd);
 		if (isErrno(xattrs)) return xattrs;
 		const after = await statAt(fd, '', true);
 		if (isErrno(after)) return after;
@@ -241,20 +239,21 @@ export const readEntry = async (
 			await pooled.close(fd);
 		}
 	}
+	// `statx` can be from a lookup, and so have the times of a replaced entry (GLUSTER.md G40).
+	using entry = await lookUp(directory, name, true);
+	if (isErrno(entry.statx)) return entry.statx;
+	if (getFileType(entry.statx) !== getFileType(statx)) return Errno.ESTALE;
 	const buffer = Buffer.allocUnsafe(TARGET_BYTES);
 	const length =
 		getFileType(statx) === S_IFLNK
-			? await pooled.readlinkat(directory, toCString(name), buffer, buffer.length)
+			? await pooled.readlinkat(entry.fd!, EMPTY_PATH, buffer, buffer.length)
 			: 0;
-	const xattrs = await readXattrsAt(directory, name);
-	const after = await statAt(directory, name);
-	if (isErrno(after)) return after;
-	if (!isSameVersion(statx, after)) return Errno.ESTALE;
+	const xattrs = await readXattrsAt(entry.fd!);
 	if (isErrno(length)) return length;
 	if (isErrno(xattrs)) return xattrs;
 	const target = buffer.subarray(0, length);
 	await sink.write(target, 0);
-	return {statx, crc: crc32(target), xattrs};
+	return {statx: entry.statx, crc: crc32(target), xattrs};
 };
 
 /** A file and the size of its content. */

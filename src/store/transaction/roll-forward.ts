@@ -85,7 +85,7 @@ const placeEntry = async (
 const adjustEntry = async ({after}: CommitEntry, directory: number, setsTime: boolean): Promise<void> => {
 	if ((await readIno(directory, '')) !== after!.ino) return;
 	await using file = await open(procFdPath(directory));
-	const xattrs = await readXattrsAt(directory, '');
+	const xattrs = await readXattrsAt(directory);
 	for (const {name} of isErrno(xattrs) ? (orThrow(xattrs, 'getxattr') as never) : xattrs)
 		orThrow(await pooled.lremovexattr(buildFdPath(directory, assumeBytePath('.')), name), 'removexattr');
 	await setEntryAttributes(file, after!, setsTime);

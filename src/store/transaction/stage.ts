@@ -78,7 +78,7 @@ export const readSourceStates = async ({
 						CommittedState,
 					];
 				await using file = await fs.open(full, O.RDONLY | O.NOFOLLOW | O.NONBLOCK);
-				const xattrs = await readXattrsAt(file.fd, '');
+				const xattrs = await readXattrsAt(file.fd);
 				return [
 					path,
 					{...state, xattrs: isErrno(xattrs) ? (orThrow(xattrs, 'getxattr') as never) : limitXattrs(xattrs)},

@@ -59,14 +59,15 @@ test('rereads a file that it first saw empty under its temporary name', async t 
 	t.deepEqual([mirror.read(temporary), mirror.read(final)], ['', 'new']);
 });
 
-for (const [what, times, expected] of [
-	['once: mirrors the newest', 1, 'newest 1'],
-	['before every read: retains the previous', Infinity, 'previous'],
+for (const [what, changesType, expected] of [
+	['by a link: mirrors the newest', false, 'newest 1'],
+	['by another type: retains the previous', true, 'previous'],
 ] as const)
-	test(`handles a symbolic link that is replaced while it is read, ${what}`, async t => {
+	test(`handles a symbolic link that is replaced before every read, ${what}`, async t => {
 		const mirror = new ScratchMirror(t);
-		const replace = (target: string): void => {
-			fs.symlinkSync(target, mirror.at('new'));
+		const replace = (target: string, isFifo = false): void => {
+			if (isFifo) execFileSync('mkfifo', [mirror.at('new')]);
+			else fs.symlinkSync(target, mirror.at('new'));
 			// The hard link prevents reuse of the inode number.
 			fs.linkSync(mirror.at('new'), join(mirror.tree, '..', target));
 			fs.renameSync(mirror.at('new'), mirror.at('link'));
@@ -75,12 +76,10 @@ for (const [what, times, expected] of [
 		await mirror.scan();
 		replace('newer');
 		let replaced = 0;
-		watchStagedFiles(mirror, () => {
-			if (replaced < times) replace(`newest ${++replaced}`);
-		});
+		watchStagedFiles(mirror, () => replace(`newest ${++replaced}`, changesType && replaced % 2 === 1));
 		const scan = await mirror.scan({}, async each => each.scanPaths([assumeBytePath('link')]));
 		t.is(mirror.read('link'), expected);
-		t.is(scan.unreadable.size, times === 1 ? 0 : 1);
+		t.is(scan.unreadable.size, Number(changesType));
 	});
 
 /** Creates a zombie and returns its /proc directory, in which `net` can be opened but not listed. */
