@@ -94,6 +94,8 @@ class AttributeEncoder {
 		u32[6] = (value.attrTimeoutMs % 1000) * 1_000_000;
 		u32[7] = 0;
 		this.#attr(32, value);
+		// fuse_attr.mtimensec
+		if (value.invalidatesPages === true) u32[21] = Math.floor(Math.random() * 1e9);
 		return 104;
 	}
 

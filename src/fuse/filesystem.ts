@@ -38,6 +38,11 @@ export interface Entry extends Attributes {
 
 export interface AttrReply extends Attributes {
 	readonly attrTimeoutMs: number;
+	/**
+	 * Makes the kernel drop the file's cached pages, by sending an mtime with random nanoseconds (FUSE_AUTO_INVAL_DATA).
+	 * Only for a reply that is neither cached nor returned to a process.
+	 */
+	readonly invalidatesPages?: boolean;
 }
 
 export interface OpenReply {

@@ -160,6 +160,21 @@ class Comparison {
 		for (let i = 0; i < 32; i++) await this.#change(random.pick(this.#nodes));
 	}
 
+	/** Lets the nodes take turns at overwriting a file that they have open, and that has no name (GLUSTER.md G31). */
+	async runUnlinked(): Promise<void> {
+		await this.#compare(this.#nodes[0]!, ['create', 'a/unlinked', 'text']);
+		for (const node of this.#nodes) await this.#compare(node, ['open', 'z', 'a/unlinked', 'rw']);
+		await this.#compare(this.#nodes[0]!, ['unlink', 'a/unlinked']);
+		for (const writer of [...this.#nodes, ...this.#nodes]) {
+			await this.#compare(writer, ['pwrite', 'z', 0, writer.host.name]);
+			for (const reader of this.#nodes) {
+				await this.#compare(reader, ['fstat', 'z']);
+				await this.#compare(reader, ['pread', 'z', 0]);
+			}
+		}
+		for (const node of this.#nodes) await this.#compare(node, ['close', 'z']);
+	}
+
 	/** Lets h3 write while it cannot reach h1, whose mirror serves at first. Both reach h2. */
 	async runPartitioned(): Promise<void> {
 		const [reader, writer] = [this.#nodes[0]!, this.#nodes[2]!];
@@ -225,6 +240,7 @@ const compareCalls = async (
 	t.log(`HEKAFS_SEED=${seed}`);
 	const comparison = new Comparison(nodes, seed);
 	const served = nodes.map(() => ({mirror: 0, lease: 0, uncached: 0}));
+	await comparison.runUnlinked();
 	await comparison.compareTrees();
 	await Promise.all(nodes.map(waitForMirror));
 	await comparison.runPartitioned();

@@ -187,7 +187,11 @@ export const attributeOperations = (
 			);
 			if (result === Errno.ESTALE && statRemovedDirectory(nodeid))
 				return {statx: ctx.statx, attrTimeoutMs: 0};
-			return isErrno(result) ? result : ctx.attrReply();
+			if (isErrno(result)) return result;
+			if (!ctx.root.isFuse || ctx.statx.readUInt32LE(STATX.nlink) > 0) return ctx.attrReply();
+			// A write to an unlinked file can leave its mtime unchanged (GLUSTER.md G31), so its cached pages must not be
+			// reused. The kernel passes a handle before a read, but not for fstat(2).
+			return {statx: ctx.statx, attrTimeoutMs: 0, invalidatesPages: fh !== undefined};
 		},
 
 		setattr(caller, nodeid, change) {
