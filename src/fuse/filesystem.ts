@@ -40,7 +40,7 @@ export interface AttrReply extends Attributes {
 	readonly attrTimeoutMs: number;
 	/**
 	 * Makes the kernel drop the file's cached pages, by sending an mtime with random nanoseconds (FUSE_AUTO_INVAL_DATA).
-	 * Only for a reply that is neither cached nor returned to a process.
+	 * The timeout must be 0, and the request not from stat(2), so that only AT_STATX_DONT_SYNC shows that mtime.
 	 */
 	readonly invalidatesPages?: boolean;
 }

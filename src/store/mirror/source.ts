@@ -217,8 +217,8 @@ const readPage = async (
 /**
  * Reads any entry except a directory. The target of a symbolic link counts as its content.
  * @param statx The entry's recent attributes.
- * @param pathFd As in `SourceEntry`.
- * @returns Its record, or a negative errno: -ESTALE if it was replaced meanwhile, -EBUSY if it keeps changing.
+ * @param pathFd As in `SourceEntry`. Used only for a regular file.
+ * @returns Its record, or a negative errno: -ESTALE if it has another type by now, -EBUSY if it keeps changing.
  */
 export const readEntry = async (
 	directory: number,
