@@ -126,3 +126,35 @@ nativeTest(
 		for (const node of [r, a]) await checkUntilMirrored(t, node, ['down/f', 'new']);
 	},
 );
+
+nativeTest(
+	NEEDS,
+	'a directory that is moved into its former subdirectory appears on other nodes',
+	async t => {
+		const {cluster, r, b, a} = await setUp(t, 'outer', 'outer/middle', 'outer/middle/inner');
+		// The working directory keeps the kernel from forgetting the old names.
+		await using holder = await r.host.spawn([
+			'sh',
+			'-c',
+			'cd /run/hekafs/gen/*/outer/middle/inner && echo held && exec sleep 600',
+		]);
+		await holder.waitForOutput(/held/);
+		// A node that follows the first move before the second is not affected (GLUSTER.md G41).
+		cluster.daemon(r.host).signal('SIGSTOP');
+		try {
+			await a.host.shell(`cd ${ROOT} && mv outer/middle/inner inner && mv outer inner`);
+			await t.throwsAsync(r.host.shell('ls /run/hekafs/gen/*/inner/outer'), {message: /No such file/});
+		} finally {
+			cluster.daemon(r.host).signal('SIGCONT');
+		}
+		for (const {host, agent} of [r, b]) {
+			await waitFor(async () => host.exists(`${ROOT}/inner/outer`), {
+				what: `${host.name} finds the directory`,
+			});
+			await readUntilMirrorServes(host, async () =>
+				t.is(await agent.run('read', 'inner/outer/middle/f'), 'old'),
+			);
+		}
+		t.regex(cluster.readDaemonOutput(r.host), /cannot find a moved directory/);
+	},
+);

@@ -259,6 +259,7 @@ export class Controller {
 			mountAlive: node.probe?.kind === 'seen' || ((await node.current?.alive()) ?? false),
 			unresponsiveForMs: node.unresponsiveForMs,
 			quorumBack: this.#quorumWatch.isBack,
+			hasDentryCycle: node.current?.hasDentryCycle?.() === true && this.#decision.verdict === 'agreed',
 			hasOutdatedAddress:
 				probe?.kind === 'seen' &&
 				[...(clusterView().serverAddresses ?? [])].some(

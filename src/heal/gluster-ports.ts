@@ -23,6 +23,7 @@ import {
 	parseReplicateState,
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
+import {ClientLog} from '../gluster/client-log.ts';
 import {isIndexEmpty} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
@@ -70,6 +71,7 @@ export const generationName = (generation: number): string => `gen-${generation}
 
 /** The path of the brick's log file. */
 export const brickLogPath = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
+const clientLogPath = (logDirectory: string): string => path.join(logDirectory, 'client.log');
 
 /** A probe that takes longer marks the mount as unresponsive. */
 const PROBE_TIMEOUT_MS = 2000;
@@ -199,7 +201,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 			directory: generationDirectory(runDirectory, generation),
 			runDirectory,
 			name: generationName(generation),
-			logFile: path.join(logDirectory, 'client.log'),
+			logFile: clientLogPath(logDirectory),
 		};
 	}
 
@@ -207,6 +209,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		const {connection} = mount;
 		const backings = new BackingPool({root: mount.directory, connection});
 		const probeBacking = backings.forUser('looks');
+		const log = new ClientLog(clientLogPath(this.#options.logDirectory));
 		const up = async (skipsRoot = false): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await probeBacking.call(skipsRoot ? 'readPolled' : 'read', [REPLICATE_META, META_MAX_BYTES], {
@@ -243,6 +246,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				() => this.#options.keys.keyring.validKeys.length,
 			),
 			alive: async () => Promise.resolve(mount.alive()),
+			hasDentryCycle: () => log.hasDentryCycle(),
 			kill: async () => mount.kill().catch(() => undefined),
 			end: async () => {
 				await backings[Symbol.asyncDispose]();

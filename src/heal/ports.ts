@@ -58,6 +58,8 @@ export interface GenerationMount {
 	reachable(): Promise<ReadonlySet<NodeUuid>>;
 	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
+	/** As `ClientLog.hasDentryCycle`. Absent without a client. */
+	hasDentryCycle?(): boolean;
 	/** Stops the client at once, as if it had crashed. `end` is still required. Never rejects. Absent without a client. */
 	kill?(): Promise<void>;
 	/** Unmounts, lazily if necessary, and stops the client. Never rejects, and finishes within seconds. */

@@ -75,6 +75,8 @@ export interface ReconcileInput {
 	readonly quorumBack: boolean;
 	/** Whether the current mount lacks a server that responds at another address than the mount uses. */
 	readonly hasOutdatedAddress?: boolean;
+	/** Whether the current mount works, except that it hides a moved directory (GLUSTER.md G41). */
+	readonly hasDentryCycle?: boolean;
 	readonly decision: ControllerDecision;
 }
 
@@ -131,6 +133,8 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	if (input.quorumBack) return {kind: 'reconnect', set: target};
 	if (input.hasOutdatedAddress === true)
 		return {kind: 'adopt', set: target, why: 'a server has a new address'};
+	if (input.hasDentryCycle === true)
+		return {kind: 'adopt', set: target, why: 'the GlusterFS client cannot find a moved directory'};
 	if ((directory !== undefined && input.brickRolledBack) || shouldRejoin(state, input.self))
 		return input.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
 	return directory === undefined ? {kind: 'none'} : chooseSelfHealAction(input, target);

@@ -130,8 +130,20 @@ class Comparison {
 		await this.#compare(reader, read);
 		await this.#compare(writer, call);
 		await this.#compare(reader, read);
+		await this.#dropFormerName(call);
 		await this.#updateTree();
 		for (let i = random.below(3); i > 0; i--) await this.#read();
+	}
+
+	/**
+	 * Makes each GlusterFS client forget the former name of a moved directory. A later move could otherwise cause a
+	 * remount (GLUSTER.md G41), which unlinked files do not survive. The overlay's caches are unaffected.
+	 */
+	async #dropFormerName([operation, from]: Call): Promise<void> {
+		const isFile = this.#random.tree.includes(String(from));
+		if (operation !== 'rename' || isFile || !String(from).includes('/')) return;
+		const script = 'for root in /run/hekafs/gen/*; do [ -h "$root/$1" ] || true; done';
+		await Promise.all(this.#nodes.map(async ({host}) => host.shell(script, [String(from)])));
 	}
 
 	/** Reads for about half a second, during which the writers withdraw and the mirrors take over. */
