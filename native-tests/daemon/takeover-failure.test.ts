@@ -93,19 +93,46 @@ nativeTest(NEEDS, 'after three takeovers crash in a row, the fourth hekafsd remo
 	await checkWriterReleased(t, writer);
 });
 
-nativeTest(NEEDS, 'the mount is aborted if no hekafsd starts after a crash or during a reload', async t => {
-	await using killed = new LocalDaemon();
-	await using reloaded = new LocalDaemon();
-	const program = copyBuild(reloaded.directory);
-	const [running] = await Promise.all([killed.start(), reloaded.start({}, {program})]);
-	const writers = [await startWriter(t, killed), await startWriter(t, reloaded)];
-	await kill(running);
-	const crashCode = 'if (process.env.HEKAFS_LEFT) process.kill(process.pid, "SIGKILL");';
-	prependCode(program, crashCode);
-	const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
-	t.is(status.exitCode, 5, status.stderr);
-	for (const writer of writers) await checkWriterReleased(t, writer);
-	await waitFor(() => running.output().includes('aborting the mount'), {what: 'the abort is logged'});
-	await killed.start();
-	t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
-});
+/** Stops a hekafsd when it counts its attempt at a takeover. */
+const STOP_IN_TAKEOVER = `const fs = require('node:fs'), {writeSync} = fs;
+fs.writeSync = (...args) => {
+	if (String(args[1]).includes('"attempts":1')) {
+		fs.writeSync = writeSync;
+		require('node:module').syncBuiltinESMExports();
+		console.log('stopped in the takeover');
+		process.kill(process.pid, 'SIGSTOP');
+	}
+	return writeSync(...args);
+};`;
+
+nativeTest(
+	NEEDS,
+	'the mount is aborted after a crash or during a reload, unless a takeover has begun',
+	async t => {
+		// This daemon is killed first, so its time limit ends before those of the others.
+		await using late = new LocalDaemon();
+		const stopping = copyBuild(late.directory);
+		prependCode(stopping, STOP_IN_TAKEOVER);
+		await using killed = new LocalDaemon();
+		await using reloaded = new LocalDaemon();
+		const program = copyBuild(reloaded.directory);
+		const [first, running] = await Promise.all([late.start(), killed.start(), reloaded.start({}, {program})]);
+		const writers = [await startWriter(t, killed), await startWriter(t, reloaded)];
+		const lateWriter = await startWriter(t, late);
+		await kill(first);
+		const next = late.spawn({}, {program: stopping});
+		await waitFor(() => next.output().includes('stopped in the takeover'), {what: 'the takeover has begun'});
+		await kill(running);
+		const crashCode = 'if (process.env.HEKAFS_LEFT) process.kill(process.pid, "SIGKILL");';
+		prependCode(program, crashCode);
+		const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
+		t.is(status.exitCode, 5, status.stderr);
+		for (const writer of writers) await checkWriterReleased(t, writer);
+		await waitFor(() => running.output().includes('aborting the mount'), {what: 'the abort is logged'});
+		await killed.start();
+		t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
+		next.child.kill('SIGCONT');
+		t.is((await late.shell('cat "$1"/file')).stdout, 'x', next.output());
+		t.is(lateWriter.output(), 'uses\n');
+	},
+);

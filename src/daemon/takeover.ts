@@ -172,7 +172,7 @@ export class CrashTakeover {
 	#record: TakeoverRecord | undefined;
 	/** The processes left by the previous hekafsd: its state holder and, after a reload, its crash monitor. */
 	#previous: readonly ProcessIdentity[] = [];
-	/** A descriptor whose flock excludes concurrent takeovers. */
+	/** A descriptor whose flock excludes concurrent takeovers, and the abort by the crash monitor. */
 	#lock: number | undefined;
 	/** See `TakeoverRecord.attempts`. */
 	#attempts = 0;
@@ -206,7 +206,7 @@ export class CrashTakeover {
 		const isOwn = record.hekafsd.pid === process.pid;
 		if (!isOwn && !hasExited(record.hekafsd)) return undefined;
 		const lock = (this.#lock = openSync(file, 'r+'));
-		// Another hekafsd is taking over or already has. The directory locks decide which one runs.
+		// The crash monitor has aborted the mount, or another hekafsd came first. The directory locks decide which one runs.
 		if (!(await takeLock(lock)) || readRecord(file)?.anchor.pid !== record.anchor.pid) {
 			this.#unlock();
 			return undefined;

@@ -2,8 +2,8 @@
  * Ensures that clients do not hang indefinitely in the mount of a killed hekafsd. Runs in the launcher process, which
  * outlives hekafsd (ADR-0080).
  */
-import {spawn} from 'node:child_process';
-import {writeFileSync} from 'node:fs';
+import {spawn, spawnSync} from 'node:child_process';
+import {closeSync, openSync, writeFileSync} from 'node:fs';
 import {hasExited, isRunning, readFileOrEmpty} from '../posix/process-status.ts';
 import {type CrashMonitorTarget} from './launch-protocol.ts';
 
@@ -45,6 +45,21 @@ export const isRecordedHolder = (file: string, pid: number): boolean => {
 	}
 };
 
+/**
+ * Takes the flock that a hekafsd holds throughout its takeover. Continues without the lock after TAKEOVER_TIMEOUT_MS or
+ * an error, because clients must not hang. Uses flock(1), since the launcher loads no native bindings.
+ * @returns A function that releases the lock.
+ */
+const excludeTakeovers = (recordFile: string): (() => void) => {
+	try {
+		const fd = openSync(recordFile, 'r');
+		spawnSync('flock', ['--timeout', String(TAKEOVER_TIMEOUT_MS / 1000), '0'], {stdio: [fd]});
+		return () => closeSync(fd);
+	} catch {
+		return () => undefined;
+	}
+};
+
 const kill = (pid: number): void => {
 	try {
 		process.kill(pid, 'SIGKILL');
@@ -66,6 +81,7 @@ export const startCrashMonitor = (
 	let killedAtMs: number | undefined;
 	let isStarting = false;
 	let isAborted = false;
+	let unlock: (() => void) | undefined;
 	const startNext = ([program, ...args]: readonly string[]): void => {
 		isStarting = true;
 		log(`process ${hekafsd.pid} was killed; starting a new hekafsd`);
@@ -75,6 +91,9 @@ export const startCrashMonitor = (
 		child.unref();
 	};
 	const poll = (): void => {
+		const isLate = killedAtMs !== undefined && performance.now() - killedAtMs >= TAKEOVER_TIMEOUT_MS;
+		// Lock before the checks below: a hekafsd that inherited an aborted mount would exit.
+		if (isLate) unlock ??= excludeTakeovers(recordFile);
 		// The next hekafsd has taken over, or this one is shutting down.
 		const isOver = !isAborted && !isRunning(holder);
 		if (isOver) stop();
@@ -87,7 +106,7 @@ export const startCrashMonitor = (
 			kill(holder.pid);
 			return;
 		}
-		if (!isAborted && performance.now() - killedAtMs >= TAKEOVER_TIMEOUT_MS) {
+		if (!isAborted && isLate) {
 			log(`no hekafsd took over within ${TAKEOVER_TIMEOUT_MS / 1000} s; aborting the mount`);
 			isAborted = true;
 			abortConnection(connection);
@@ -100,6 +119,10 @@ export const startCrashMonitor = (
 		if (isAborted) stop();
 	};
 	const timer = setInterval(poll, POLL_MS);
-	const stop = (): void => clearInterval(timer);
+	const stop = (): void => {
+		clearInterval(timer);
+		unlock?.();
+		unlock = undefined;
+	};
 	return stop;
 };
