@@ -66,5 +66,5 @@ export const createOverlayControl = (
 	serveMirror: () => getMirror()?.serve(),
 	serveMount: () => getMirror()?.serveMount(),
 	mountRespondedMsAgo: () => getOverlay()?.mountRespondedMsAgo,
-	mirrorState: () => getMirror()?.getState() ?? {mirror: undefined, problem: undefined, complete: false},
+	mirrorState: () => getMirror()?.getState() ?? {mirror: undefined, problem: undefined},
 });

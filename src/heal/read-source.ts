@@ -19,9 +19,10 @@ export const START_GRACE_MS = 5000;
 export const RECENT_SUCCESS_MS = 3000;
 
 /**
- * How long reads wait for an unavailable mount if the mirror lacks local writes or the server set is changing, because reads
- * must not go back in time. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a server set change takes about as
- * long. The limit is below the read deadline, so that a node partitioned during a change does not wait for its end.
+ * How long reads wait for an unavailable mount that may still have a quorum. The mirror can lack other nodes' changes, and
+ * the path of a write is looked up there too. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a server
+ * set change takes about as long. The limit is below the read deadline, so that a node partitioned during a change does
+ * not wait for its end.
  */
 export const STALE_MIRROR_WAIT_MS = 6000;
 
@@ -38,8 +39,6 @@ export interface ReadSourceInput {
 	readonly respondedMsAgo: number | undefined;
 	/** Time since the last successful probe. */
 	readonly unresponsiveForMs: number;
-	/** Whether the mirror has all local writes, and no local client depends on the latest remote ones. */
-	readonly complete: boolean;
 	/** See `ObservedState.ownServer`. */
 	readonly ownServer: NodeUuid | undefined;
 }
@@ -53,13 +52,10 @@ export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => 
 			return 'mount';
 		case 'silent':
 			if (respondedMsAgo < RECENT_SUCCESS_MS) return 'mount';
-			return input.complete || input.unresponsiveForMs >= STALE_MIRROR_WAIT_MS ? 'mirror' : 'mount';
+			return input.unresponsiveForMs < STALE_MIRROR_WAIT_MS ? 'mount' : 'mirror';
 		case 'failed':
 			if (switching) return input.unresponsiveForMs < STALE_MIRROR_WAIT_MS ? 'mount' : 'mirror';
-			// Recent local writes must not vanish while the mount recovers.
-			return !input.complete && isTransientFailure(probe, input.unresponsiveForMs, input.ownServer)
-				? 'mount'
-				: 'mirror';
+			return isTransientFailure(probe, input.unresponsiveForMs, input.ownServer) ? 'mount' : 'mirror';
 		case 'seen':
 			return hasQuorum(probe.view.mounted, probe.view.up) ? 'mount' : 'mirror';
 	}
@@ -87,7 +83,7 @@ export class ReadSourceSelector {
 	 */
 	choose(): void {
 		const {current, probe, ports, problems, switching, respondedAtMs} = this.#node;
-		const {mirror, problem, complete} = ports.overlay.mirrorState();
+		const {mirror, problem} = ports.overlay.mirrorState();
 		this.#source = chooseReadSource({
 			probe: current === undefined ? undefined : probe,
 			switching: switching.why !== undefined,
@@ -95,8 +91,6 @@ export class ReadSourceSelector {
 			mountFailed: problems.has('mount'),
 			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
 			unresponsiveForMs: ports.now() - respondedAtMs,
-			// A lock holder must see the previous holder's writes, which the mirror may briefly lack.
-			complete: complete && !ports.overlay.hasLocks(),
 			ownServer: localServerUuid(this.#node),
 		});
 		if (this.#source === 'mount') ports.overlay.serveMount();

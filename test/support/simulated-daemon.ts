@@ -111,7 +111,7 @@ export class SimulatedDaemon {
 				serveMirror: () => undefined,
 				serveMount: () => undefined,
 				mountRespondedMsAgo: () => undefined,
-				mirrorState: () => ({mirror: undefined, problem: undefined, complete: false}),
+				mirrorState: () => ({mirror: undefined, problem: undefined}),
 			},
 			peers: {
 				post: async (peer, request) => (await this.#post(peer, request)) as PeerResult,

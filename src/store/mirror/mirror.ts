@@ -25,8 +25,6 @@ export interface MirrorState {
 	readonly mirror: {readonly checkedMs: number} | undefined;
 	/** Why the mirror is not being updated. */
 	readonly problem: string | undefined;
-	/** Whether the mirror includes all changes made on this node. */
-	readonly complete: boolean;
 }
 
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
@@ -122,13 +120,12 @@ export class Mirror {
 		this.#options = options;
 	}
 
-	/** Returns the state on which the control loop bases its choice between mount and mirror. */
+	/** Returns the state from which the control loop reports the mirror's age and problems. */
 	getState(): MirrorState {
 		const metadata = this.#getMetadata();
 		return {
 			mirror: metadata === undefined ? undefined : {checkedMs: metadata.checkedMs},
 			problem: this.#follower.problem,
-			complete: this.#follower.isComplete,
 		};
 	}
 

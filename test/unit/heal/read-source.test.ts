@@ -11,6 +11,7 @@ import {setOf, uuidOf} from '../../support/sample-set.ts';
 
 const LATE_MS = 60_000;
 const SET = setOf(3, 1, 2, 3);
+const NO_QUORUM: ProbeResult = {kind: 'failed', problem: 'ENOTCONN', set: SET, reachable: new Set()};
 const input: ReadSourceInput = {
 	probe: undefined,
 	switching: false,
@@ -18,31 +19,28 @@ const input: ReadSourceInput = {
 	mountFailed: false,
 	respondedMsAgo: undefined,
 	unresponsiveForMs: 2000,
-	complete: true,
 	ownServer: undefined,
 };
 
 test('falls back to the mirror for an unavailable mount, after a bounded wait during a change', t => {
 	t.is(chooseReadSource({...input, probe: {kind: 'local'}}), 'mount');
-	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mirror');
-	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult}), 'mirror');
-	t.is(chooseReadSource({...input, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mount');
+	t.is(chooseReadSource({...input, probe: NO_QUORUM}), 'mirror');
+	t.is(chooseReadSource({...input, probe: NO_QUORUM, switching: true}), 'mount');
 	const long = {...input, unresponsiveForMs: STALE_MIRROR_WAIT_MS};
-	t.is(chooseReadSource({...long, probe: {kind: 'failed'} as ProbeResult, switching: true}), 'mirror');
+	t.is(chooseReadSource({...long, probe: NO_QUORUM, switching: true}), 'mirror');
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...input, respondedMsAgo: 10};
+	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: STALE_MIRROR_WAIT_MS};
 	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
 	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
-	t.is(chooseReadSource({...answered, probe: {kind: 'failed'} as ProbeResult}), 'mirror');
+	t.is(chooseReadSource({...answered, probe: NO_QUORUM}), 'mirror');
 });
 
-test('waits for the mount before using a mirror that lacks local writes', t => {
-	const lacking = {...input, complete: false};
-	t.is(chooseReadSource({...lacking, probe: {kind: 'silent'}}), 'mount');
+test('waits for a mount that may still have a quorum', t => {
+	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mount');
 	t.is(
-		chooseReadSource({...lacking, unresponsiveForMs: STALE_MIRROR_WAIT_MS, probe: {kind: 'silent'}}),
+		chooseReadSource({...input, unresponsiveForMs: STALE_MIRROR_WAIT_MS, probe: {kind: 'silent'}}),
 		'mirror',
 	);
 	// A failing mount is waited for only if the failure is usually transient.
@@ -52,14 +50,13 @@ test('waits for the mount before using a mirror that lacks local writes', t => {
 		set: SET,
 		reachable: new Set([uuidOf(1), uuidOf(2)]),
 	} as const;
-	t.is(chooseReadSource({...lacking, probe: failed}), 'mount');
-	t.is(chooseReadSource({...input, probe: failed}), 'mirror');
-	t.is(chooseReadSource({...lacking, probe: {...failed, reachable: new Set([uuidOf(2)])}}), 'mirror');
+	t.is(chooseReadSource({...input, probe: failed}), 'mount');
+	t.is(chooseReadSource({...input, probe: {...failed, reachable: new Set([uuidOf(2)])}}), 'mirror');
 	t.is(
-		chooseReadSource({...lacking, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
+		chooseReadSource({...input, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
 		'mount',
 	);
-	t.is(chooseReadSource({...lacking, unresponsiveForMs: FAILURE_GRACE_MS, probe: failed}), 'mirror');
+	t.is(chooseReadSource({...input, unresponsiveForMs: FAILURE_GRACE_MS, probe: failed}), 'mirror');
 });
 
 test('uses the mirror at startup once mounting fails or takes several seconds', t => {
