@@ -57,6 +57,9 @@ export const runSeries = async (
 			const problem = error instanceof Error ? error.message : String(error);
 			result = {tried: crashCase, ok: false, problem, settledMs: 0, became: 'nothing', acknowledged: 0};
 		}
+		// A wait that begins after the limit still succeeds if its condition already holds.
+		if (result.ok && result.settledMs > settleLimitMs)
+			result = {...result, ok: false, problem: `recovery took longer than ${settleLimitMs / 1000} s`};
 		results.push(result);
 		onResult(result, result.ok ? '' : await lab.collectEvidence().catch(String));
 		// The state left by a failed case would make later cases fail too.

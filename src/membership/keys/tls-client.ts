@@ -10,6 +10,12 @@ import {type NodeUuid} from '../ids.ts';
 import {type NodeKey} from './node-key.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 
+/**
+ * A server that loses power closes no connection, and some requests may take minutes. After this idle time, Node.js has
+ * the kernel send ten TCP keepalive probes, one per second.
+ */
+const KEEPALIVE_IDLE_MS = 10_000;
+
 export interface Endpoint {
 	/** Host name or IP address. */
 	readonly address: string;
@@ -112,7 +118,8 @@ export const connectTls = async (
 		secureContext,
 		rejectUnauthorized: false,
 	});
-	socket.setNoDelay().once('connect', () => onConnect(socket.remoteAddress ?? endpoint.address));
+	socket.setNoDelay().setKeepAlive(true, KEEPALIVE_IDLE_MS);
+	socket.once('connect', () => onConnect(socket.remoteAddress ?? endpoint.address));
 	const abort = (): void => void socket.destroy(signal.reason as Error);
 	const unlink = (): void => signal.removeEventListener('abort', abort);
 	signal.addEventListener('abort', abort, {once: true});
