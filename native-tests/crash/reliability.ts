@@ -52,9 +52,7 @@ const formatFailureList = (title: string, results: readonly DatedResult[]): read
 				'',
 				title,
 				'',
-				...results.map(
-					({tried, problem}) => `- ${formatCaseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`,
-				),
+				...results.map(({tried, problem}) => `- ${formatCaseName(tried)}: ${problem.split('\n')[0]!}`),
 			];
 
 const formatSection = ({all, results, passedOnRerun}: CrashRun, subject: string): string => {
