@@ -115,7 +115,7 @@ export class CrashLab implements AsyncDisposable {
 	/** Returns diagnostics for a failed case: each hekafsd's recent log lines and its brick's blame xattrs. */
 	async collectEvidence(): Promise<string> {
 		const texts = this.hosts.map(async host => {
-			const lines = this.cluster.daemon(host).output().split('\n');
+			const lines = this.cluster.readDaemonOutput(host).split('\n');
 			const decisions = lines.filter(line => line.includes('hekafsd: ')).slice(-LOGGED_LINES);
 			const blames = host.isOn() ? (await host.exec(['sh', '-c', DUMP_BLAME_SCRIPT])).stdout : 'off';
 			return [`--- ${host.name}`, ...decisions, `--- ${host.name} blames`, blames].join('\n');

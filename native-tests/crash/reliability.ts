@@ -52,7 +52,9 @@ const formatFailureList = (title: string, results: readonly DatedResult[]): read
 				'',
 				title,
 				'',
-				...results.map(({tried, problem}) => `- ${formatCaseName(tried)}: ${problem.split('\n')[0]!}`),
+				...results.map(
+					({tried, problem}) => `- ${formatCaseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`,
+				),
 			];
 
 const formatSection = ({all, results, passedOnRerun}: CrashRun, subject: string): string => {

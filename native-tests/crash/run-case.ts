@@ -236,8 +236,11 @@ export const waitForPause = async (
 	await waitFor(() => ended !== undefined || existsSync(paused), {
 		what: `the change reaches ${at}`,
 	});
+	// The indented remedy does not belong in the report.
 	if (ended !== undefined)
-		throw new Error(`the change did not reach ${at}: exit code ${ended.exitCode}, ${ended.stderr.trim()}`);
+		throw new Error(
+			`the change did not reach ${at}: exit code ${ended.exitCode}, ${ended.stderr.replaceAll(/^ .*/gm, '').trim()}`,
+		);
 };
 
 /**
