@@ -189,16 +189,18 @@ nativeTest(
 			await installProbe(
 				host,
 				'd/*.json d/marker-*',
-				`echo read; cat d/a.json; echo for; grep -ao 'marker-.'`,
+				`echo read; cat d/a.json; stat -c %i d/a.json; grep -ao 'marker-.'`,
 			);
 		}
 		// A restoration has several steps, and can cause two runs. The next deployment must overlap neither, so wait for
 		// the run that an atomic change after the restoration causes.
 		let markers = 0;
 		const waitForHooks = async (): Promise<void> => {
+			const line = `read 1 ${(await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim()}`;
+			for (const host of [h1, h2]) await waitForLastRun(host, line);
 			const marker = `marker-${markers++}`;
 			await h1.shell(`mkdir ${ROOT}/d/${marker}`);
-			for (const host of [h1, h2]) await waitForLastRun(host, `read 1 for ${marker}`);
+			for (const host of [h1, h2]) await waitForLastRun(host, `${line} ${marker}`);
 		};
 		const deploy = async (command: string): Promise<void> => {
 			const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
