@@ -80,7 +80,7 @@ nativeTest(NEEDS, 'an IPv6-only cluster forms, fails over, moves a server and re
 	const bricks = await describeBricks(hosts);
 	await addAddress(h3, moved);
 	await h3.run(['ip', 'address', 'del', `${PREFIX}3/64`, 'dev', 'eth0']);
-	// While its mount waits for h3, a node reads from its mirror.
+	// If its mount waits long for h3, a node reads from its mirror.
 	for (const host of [h1, h2])
 		await waitFor(
 			async () =>

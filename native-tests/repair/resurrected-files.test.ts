@@ -31,7 +31,7 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	};
 	await waitUntilHealed();
 	await h3.powerOff();
-	// Until its mount responds again, a node reads from its mirror, which may lack another node's latest files.
+	// During a slow failover, a node reads from its mirror, which may lack another node's latest files.
 	for (const host of [h1, h2, h4]) await waitForSentinel(host, 'degraded', true);
 	await h1.shell(`cd ${ROOT}/d && rm -r removed sub`);
 	await h2.shell(`cd ${ROOT}/d && rm kept && echo new > kept`);

@@ -21,7 +21,7 @@ export const RECENT_SUCCESS_MS = 3000;
 /**
  * How long reads wait for an unavailable mount that may still have a quorum. The mirror can lack other nodes' changes, and
  * the path of a write is looked up there too. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a server
- * set change takes about as long. The limit is below the read deadline, so that a node partitioned during a change does
+ * set change takes about as long. The limit is below the default read deadline, so that a node partitioned during a change does
  * not wait for its end.
  */
 export const STALE_MIRROR_WAIT_MS = 6000;
