@@ -21,7 +21,7 @@ import {
 	RELEASE,
 	RELEASE_KEYS,
 } from './registers.ts';
-import {CYCLE_MS, FILES, findCycle, readClockUs} from './workload.ts';
+import {CYCLE_MS, FILES, findCycle, readClockUs, SLOWDOWN} from './workload.ts';
 
 const LIMIT_MS = 3_600_000;
 /** A burst of reads starts this long before a cycle, so that the reader holds a lease when the first writer starts. */
@@ -30,18 +30,18 @@ const BURST_LEAD_MS = 200;
 const BURST_LIMIT_MS = 1000;
 /** The writers other than the first one start this long after the start of a cycle. */
 const HEAD_START_MS = 150;
-const STATUS_INTERVAL_MS = 1000;
+const STATUS_INTERVAL_MS = 1000 * SLOWDOWN;
 /** Pause between the reads of a burst. It must be much shorter than a lease. */
 const BURST_PAUSE_MS = 3;
 /** Pause between other reads. Four nodes share two CPUs, and a read without a lease takes several round trips. */
-const READ_PAUSE_MS = 400;
+const READ_PAUSE_MS = 400 * SLOWDOWN;
 /** Interval at which a pausing writer checks the control files. */
 const POLL_MS = 100;
 const RETRY_PAUSE_MS = 500;
 /** Every second file is removed after this many rounds. */
 const REMOVE_AFTER_ROUNDS = 5;
 /** Pause between the reads that await a commit. It is shorter than the renames of one commit. */
-const COMMIT_READ_PAUSE_MS = 20;
+const COMMIT_READ_PAUSE_MS = 20 * SLOWDOWN;
 const COMMIT_LIMIT_MS = 120_000;
 /** On a tmpfs of the host, so that a power cut leaves no files behind. */
 const COMMIT_SCRATCH = '/run/committer';

@@ -4,9 +4,10 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {waitFor} from '../support/wait-for.ts';
 import type {FaultContext} from './faults.ts';
+import {SLOWDOWN} from './workload.ts';
 
 /** How long the fault waits for the end of other faults, and for withdrawn bricks to return. */
-const HEALTHY_WAIT_MS = 120_000;
+const HEALTHY_WAIT_MS = 120_000 * SLOWDOWN;
 const CONTENT = 'intact\n';
 
 /**

@@ -30,14 +30,14 @@ import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
 import {type Restart} from './register-reads.ts';
 import {listRegisterDirectories} from './registers.ts';
 import {findViolations} from './violations.ts';
-import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
+import {CYCLE_MS, FILES, readClockUs, SLOWDOWN} from './workload.ts';
 
 const NODES = 4;
 const SERVERS = 3;
 /** Interval between periods without faults. Most faults prevent leases. */
 const QUIET_INTERVAL_MS = 60_000;
 /** How long a run may continue beyond its duration to reach its minimums (coverage.ts). */
-const OVERTIME_MS = 600_000;
+const OVERTIME_MS = 600_000 * SLOWDOWN;
 const HOLD_MS = [1000, 7000] as const;
 const FAULT_INTERVAL_MS = [500, 6000] as const;
 /** Range of the interval between two changes of the server set. */

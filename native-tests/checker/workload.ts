@@ -7,8 +7,16 @@
  * the middle of the cycle, one or two nodes commit several files as one change, while the other nodes read these files.
  */
 
+/**
+ * Stretches the clients' schedule by this factor. The schedule does not wait for the cluster, so it saturates a slower
+ * machine, on which the nodes then rarely become healthy.
+ */
+export const SLOWDOWN = Number(process.env['HEKAFS_CHECKER_SLOWDOWN'] ?? 1);
+if (!(SLOWDOWN >= 1 && SLOWDOWN <= 4))
+	throw new Error('HEKAFS_CHECKER_SLOWDOWN must be a number from 1 to 4');
+
 /** A round on each of four nodes takes up to four seconds on two slow CPUs, including the journals and mirrors. */
-export const CYCLE_MS = 8000;
+export const CYCLE_MS = 8000 * SLOWDOWN;
 
 /** Paths on a host. They are under `/srv`, which survives a power cut and is visible below `Host.directory`. */
 export const FILES = {

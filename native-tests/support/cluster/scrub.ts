@@ -5,6 +5,9 @@ import {ROOT, runHfsConfig} from './cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {waitFor} from '../wait-for.ts';
 
+/** Only guards against hangs. Beside writers on a saturated machine, a scrub and its repair take minutes. */
+const LIMIT_MS = 400_000;
+
 /** The directory that holds a host's mirror of the tree. */
 export const MIRROR = '/var/lib/hekafs/copy/tree';
 
@@ -28,7 +31,7 @@ export interface ScrubOutput extends ScrubResult {
  * @throws Error unless the exit code is 3 with unrepaired differences, and 0 without.
  */
 export const runScrub = async (host: Host, ...args: readonly string[]): Promise<ScrubOutput> => {
-	const {exitCode, stdout, stderr} = await host.hfs(['scrub', '--json', ...args]);
+	const {exitCode, stdout, stderr} = await host.hfs(['scrub', '--json', ...args], {timeoutMs: LIMIT_MS});
 	const output = exitCode === 0 || exitCode === 3 ? (JSON.parse(stdout) as ScrubOutput) : undefined;
 	if (output !== undefined && exitCode === (output.unrepaired === 0 ? 0 : 3)) return output;
 	throw new Error(`${host.name}: hfs_config scrub: exit ${exitCode ?? 'none'}\n${stdout}${stderr}`);
