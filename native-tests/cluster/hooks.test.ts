@@ -162,7 +162,8 @@ nativeTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', asy
 
 /** Commands that remove `a.json` and then write invalid content to a new file. */
 const DEPLOYMENTS = [
-	'git --git-dir /run/new/.git checkout -f',
+	// Without the path, git replaces the file twice, and a hook may rightly start in between.
+	'git --git-dir /run/new/.git checkout -f -- a.json',
 	'install /run/new/a.json .',
 	'install --backup /run/new/a.json .',
 	'tar -xf /run/new.tar',
