@@ -2,7 +2,14 @@
  * Without quorum, a node still reads what it wrote or read before, even files that the mirror's follower had not
  * scanned yet.
  */
-import {ROOT, runHfsConfig, Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {
+	ROOT,
+	runHfsConfig,
+	Cluster,
+	fetchStatus,
+	waitForCompleteMirror,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -121,3 +128,24 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	const writeMs = (acknowledged.at(-1)![1] - acknowledged[0]![1]) / acknowledged.length;
 	t.true(lagMs <= LAG_MAX_MS + 20 * writeMs, `read ${read}, acknowledged ${acks.at(-1)}; ${writeMs} ms each`);
 });
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'a commit that the mirror could not store is refused without quorum',
+	async t => {
+		await using cluster = await Cluster.startServing(2, 1);
+		const [server, client] = [cluster.host(1), cluster.host(2)];
+		await client.shell(`mkdir ${ROOT}/app /run/app; cd ${ROOT}/app; echo old | tee changed same /run/app/same
+	echo new >/run/app/changed`);
+		await waitForCompleteMirror(client);
+		// The list of pending commits cannot be replaced then, as on a read-only disk.
+		await client.shell('mkdir /var/lib/hekafs/copy.pending.next');
+		await runHfsConfig(client, 'apply', '/run/app', `${ROOT}/app`, '--yes');
+		await server.powerOff();
+		await waitForMirrorReads(client);
+		t.is(
+			await client.shell(`cd ${ROOT}/app; cat changed same 2>&1 || true`),
+			'cat: changed: Read-only file system\nold\n',
+		);
+	},
+);

@@ -98,7 +98,7 @@ class MirrorLocator {
 		if (!this.isOffline) return false;
 		const {generation} = this.#ctx.root;
 		if (generation !== this.#uncommitted.generation) {
-			const paths = this.#view.listUncommitted();
+			const paths = [...this.#view.listUncommitted(), ...this.#ctx.dirtyQueue.listCommittedNames()];
 			this.#uncommitted = {generation, name: new Set(paths), listing: new Set(paths.map(getParentPath))};
 		}
 		return this.#uncommitted[what].has(path);

@@ -32,8 +32,8 @@ const NO_PATH = 0xffff;
 const RENAMED = 1;
 const READ = 2;
 
-/** What a client on this node knows of a name: nothing, that it has a file, or that it has none. */
-const SEEN_STATES = [undefined, 'present', 'absent'] as const;
+/** What a client on this node knows of a name: nothing, that it has a file or none, or that a transaction changed it. */
+const SEEN_STATES = [undefined, 'present', 'absent', 'committed'] as const;
 
 export interface ChangedFile {
 	/** Relative to the root; null if unknown. A change with neither path nor file requires a full scan. */
@@ -53,7 +53,11 @@ export interface ChangedFile {
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isRead' | 'directory' | 'seen'>>;
 
 /** A change with `seen` set, serialized for the next hekafsd. `file` is in decimal. */
-export type SeenRecord = readonly [path: BytePath | null, file: string, seen: 'present' | 'absent'];
+export type SeenRecord = readonly [
+	path: BytePath | null,
+	file: string,
+	seen: NonNullable<ChangedFile['seen']>,
+];
 
 /** The unapplied changes with `seen` set. */
 interface SeenChanges {
@@ -136,6 +140,13 @@ export class DirtyQueue {
 	 */
 	getSeenName(path: BytePath): ChangedFile['seen'] {
 		return this.#readSeen().names.get(path);
+	}
+
+	/** Lists the names for which `getSeenName` returns `committed`. */
+	listCommittedNames(): readonly BytePath[] {
+		return [...this.#readSeen().names].flatMap(([path, seen]) =>
+			seen === 'committed' && path !== null ? [path] : [],
+		);
 	}
 
 	/** Like `getSeenName`: whether they know of a change to this inode. */

@@ -68,7 +68,7 @@ export interface MirrorFollowerOptions {
 }
 
 /** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
-export interface RemoteChange extends Omit<NameReport, 'seen'> {
+export interface RemoteChange extends NameReport {
 	readonly path: Uint8Array | null;
 	readonly file?: bigint;
 }

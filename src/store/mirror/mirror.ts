@@ -133,7 +133,13 @@ export class Mirror {
 	serve(): void {
 		const {rootAttributes} = this.#follower;
 		if (this.#getMetadata() === undefined || rootAttributes === undefined) return;
-		if (!this.#follower.isServed) this.#follower.releaseMirroredChanges();
+		if (!this.#follower.isServed) {
+			this.#follower.releaseMirroredChanges();
+			// The serving threads read the pending commits from the disk, which may be full, read-only or slow.
+			this.#follower.queueRemoteChanges(
+				this.#commits.listUnsaved().map(path => ({path: pathToBytes(path), seen: 'committed'})),
+			);
+		}
 		this.#overlay.serveMirror(rootAttributes);
 		this.#follower.isServed = true;
 		this.timesServed++;

@@ -42,6 +42,7 @@ export class PendingCommits {
 	readonly #file: string;
 	readonly #follower: CommitFollower;
 	readonly #states: Map<BytePath, string>;
+	#savedStates: ReadonlyMap<BytePath, string>;
 	readonly #writeLock = pLimit(1);
 	#isSaved = true;
 	#isApplied: (() => boolean) | undefined;
@@ -50,6 +51,7 @@ export class PendingCommits {
 		this.#file = getListPath(mirrorDirectory);
 		this.#follower = follower;
 		this.#states = readPendingCommits(mirrorDirectory);
+		this.#savedStates = new Map(this.#states);
 		if (this.#states.size > 0) void this.#removeApplied();
 	}
 
@@ -73,15 +75,24 @@ export class PendingCommits {
 		await this.#writeLock(async () => {
 			if (this.#isSaved) return;
 			this.#isSaved = true;
+			const states = new Map(this.#states);
 			try {
-				await (this.#states.size === 0
+				await (states.size === 0
 					? rm(this.#file, {force: true})
-					: replaceFileAsync(this.#file, JSON.stringify([...this.#states])));
+					: replaceFileAsync(this.#file, JSON.stringify([...states])));
+				this.#savedStates = states;
 			} catch (error) {
 				this.#isSaved = false;
 				throw error;
 			}
 		});
+	}
+
+	/** Lists the paths whose new state is not in the list on disk, and so not in the mirror either. */
+	listUnsaved(): readonly BytePath[] {
+		return [...this.#states].flatMap(([path, state]) =>
+			this.#savedStates.get(path) === state ? [] : [path],
+		);
 	}
 
 	/** The follower calls `save` before it replaces an entry, and reports the error then. */
