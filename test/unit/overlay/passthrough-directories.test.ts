@@ -46,9 +46,9 @@ const setUp = async (t: ExecutionContext) => {
 	};
 	// Cast: reopening a directory handle needs no other part.
 	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
-	// Cast: listings use no other part of the overlay.
-	const ctx = {...parts, reopener} as unknown as ThreadContext;
 	const scratchMirror = new ScratchMirror(t);
+	// Cast: listings use no other part of the overlay.
+	const ctx = {...parts, reopener, dirtyQueue: scratchMirror.ring} as unknown as ThreadContext;
 	for (const name of NAMES) scratchMirror.write(name, '');
 	await scratchMirror.scan();
 	const mount = directoryOperations(ctx);
