@@ -2,8 +2,8 @@
  * Loads and runs the hooks of a folder, reloads them when their files change, and persists what each hook has
  * processed.
  */
-import {readFileSync, rmSync} from 'node:fs';
-import {mkdir, open, rename, stat} from 'node:fs/promises';
+import {readFileSync} from 'node:fs';
+import {mkdir, open, rename, rm, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
 import type {BytePath} from '../../system/util/byte-path.ts';
@@ -107,8 +107,8 @@ export class HookStateStore {
 	}
 
 	/** Deletes a hook's stamps. */
-	delete(name: string): void {
-		rmSync(this.#stateFile(name), {force: true});
+	async delete(name: string): Promise<void> {
+		await rm(this.#stateFile(name), {force: true});
 	}
 
 	#stateFile(name: string): string {
@@ -304,7 +304,7 @@ class Hook {
 					() => true,
 					() => false,
 				);
-				if (!exists) stateStore.delete(this.name);
+				if (!exists) await stateStore.delete(this.name);
 			})
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}

@@ -252,6 +252,7 @@ export class History {
 		if (this.#openFiles.hasUnrecorded) this.#writer.addGap('crash', monotonicMs());
 		await this.flush();
 		this.#cancelFlush?.();
+		await this.#mark.drain();
 	}
 
 	/** Queues the changes of a request. An empty list stands for a request that failed and may have had an effect. */
@@ -282,7 +283,7 @@ export class History {
 	 */
 	async flush(): Promise<boolean> {
 		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
-		if (!isWritten) this.#setMark();
+		if (!isWritten) await this.#setMark();
 		return isWritten;
 	}
 
@@ -445,7 +446,7 @@ export class History {
 
 	#scheduleFlush(sinceMs: number): void {
 		this.#unwrittenSinceMs ??= sinceMs;
-		if (this.#options.listAnnounced === undefined) this.#setMark();
+		if (this.#options.listAnnounced === undefined) void this.#setMark();
 		if (this.#cancelFlush !== undefined || this.#isStopping) return;
 		this.#cancelFlush = unrefClock.after(FLUSH_DELAY_MS, () => {
 			const mayWait = this.#options.isAnnounced() && this.#writer.pendingBytes < DEFERRED_MAX_BYTES;
@@ -458,9 +459,9 @@ export class History {
 		});
 	}
 
-	#setMark(): void {
+	async #setMark(): Promise<void> {
 		if (this.#unwrittenSinceMs === undefined) return;
-		this.#mark.set(this.#unwrittenSinceMs + this.#options.clock.update());
+		await this.#mark.update(this.#unwrittenSinceMs + this.#options.clock.update());
 	}
 
 	async #tryFlush(): Promise<boolean> {
@@ -474,7 +475,7 @@ export class History {
 		}
 		if (this.#writer.pendingBytes === 0) {
 			this.#unwrittenSinceMs = undefined;
-			this.#mark.clear();
+			void this.#mark.update(undefined);
 		}
 		return true;
 	}

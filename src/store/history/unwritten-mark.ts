@@ -1,14 +1,23 @@
 /** Persists that this node has events in memory only, for the cases in which no announcement shows that. */
-import {readFileSync, rmSync} from 'node:fs';
+import {readFileSync} from 'node:fs';
+import {rm} from 'node:fs/promises';
 import path from 'node:path';
-import {replaceOrOverwriteFile} from '../../system/util/replace-file.ts';
+import pLimit from 'p-limit';
+import {replaceFileAsync} from '../../system/util/replace-file.ts';
+import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 
-/** The file `history-unwritten` in the state directory. No method throws. */
+/** A node with a stalled disk keeps writing through the servers, so its announcements cannot wait for the file. */
+const WRITE_WAIT_MS = 1000;
+
+/** The file `history-unwritten` in the state directory, which is updated in the background. No method throws. */
 export class UnwrittenMark {
 	readonly #file: string;
 	/** The time in the file that the previous run has left, in ms since the epoch; undefined if there was none. */
 	readonly inheritedMs: number | undefined;
+	readonly #lock = pLimit(1);
 	#exists: boolean;
+	#wantedMs: number | undefined;
+	#lastUpdate = Promise.resolve();
 
 	/** @param directory hekafsd's `--state` directory. */
 	constructor(directory: string) {
@@ -21,25 +30,34 @@ export class UnwrittenMark {
 		this.#exists = this.inheritedMs !== undefined;
 	}
 
-	/** Creates the file unless it exists. @param sinceMs The cluster time of the oldest unwritten event. */
-	set(sinceMs: number): void {
-		if (this.#exists) return;
-		try {
-			replaceOrOverwriteFile(this.#file, `${Math.floor(sinceMs)}\n`);
-			this.#exists = true;
-		} catch {
-			// The disk is full or failing. The next call tries again.
+	/**
+	 * Creates the file unless it exists, or removes it.
+	 * @param sinceMs The cluster time of the oldest unwritten event; undefined if all are written.
+	 * @returns Resolves when that is done or has failed, or after a second.
+	 */
+	async update(sinceMs: number | undefined): Promise<void> {
+		this.#wantedMs = sinceMs;
+		if (this.#lock.pendingCount === 0) {
+			const written = this.#lock(async () => this.#write());
+			this.#lastUpdate = withTimeout(written, WRITE_WAIT_MS, () => undefined, unrefClock);
 		}
+		return this.#lastUpdate;
 	}
 
-	/** Removes the file. */
-	clear(): void {
-		if (!this.#exists) return;
+	/** Waits for all updates, without a time limit. */
+	async drain(): Promise<void> {
+		await this.#lock(() => undefined);
+	}
+
+	async #write(): Promise<void> {
+		const sinceMs = this.#wantedMs;
+		if (this.#exists === (sinceMs !== undefined)) return;
 		try {
-			rmSync(this.#file, {force: true});
-			this.#exists = false;
+			if (sinceMs === undefined) await rm(this.#file, {force: true});
+			else await replaceFileAsync(this.#file, `${Math.floor(sinceMs)}\n`);
+			this.#exists = sinceMs !== undefined;
 		} catch {
-			// A file that stays only causes a needless gap.
+			// The disk is full or failing, and the next update tries again. A file that stays only causes a needless gap.
 		}
 	}
 }

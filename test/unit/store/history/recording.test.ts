@@ -1,6 +1,8 @@
 /** Recording into a real directory: recoveries, full disks, lost events, unreadable files and checkpoints. */
+import {execFileSync} from 'node:child_process';
 import {
 	cpSync,
+	existsSync,
 	mkdirSync,
 	mkdtempSync,
 	readdirSync,
@@ -9,6 +11,7 @@ import {
 	writeFileSync,
 	readFileSync,
 } from 'node:fs';
+import {readFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -60,6 +63,7 @@ const createVolume = (t: ExecutionContext) => {
 const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume(t)) => {
 	const state = {
 		volume,
+		directory: createVolume(t).root,
 		shiftMs: 0,
 		isAnnounced: (): boolean => false,
 		announced: [] as AnnouncedPeriod[],
@@ -68,6 +72,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		capacityBytes: Infinity,
 		problems: [] as string[],
 		wrap: (backing: Backing) => backing,
+		untilDelivered: async () => Promise.resolve(),
 	};
 	const generation = 1 as Generation;
 	const gate = new Gate(createGateBuffer(), () => 0);
@@ -87,7 +92,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 			readWallClock: () => Date.now() + state.shiftMs,
 			poll: async () => Promise.resolve(),
 		}),
-		stateDirectory: createVolume(t).root,
+		stateDirectory: state.directory,
 		cleanly: true,
 		isAnnounced: () => state.isAnnounced(),
 		isServer: () => true,
@@ -97,7 +102,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		getLineageId: () => state.volume.root,
 		readFreeBytes: async () =>
 			Promise.resolve(HISTORY_MIN_FREE_BYTES + state.capacityBytes - state.volume.measure()),
-		untilDelivered: async () => Promise.resolve(),
+		untilDelivered: async () => state.untilDelivered(),
 		listAnnounced: async () => Promise.resolve(state.announced),
 		flushWriter: async () => Promise.resolve(state.writerStartedMs),
 	});
@@ -147,6 +152,28 @@ test('writes the names of one request in one batch, although they exceed its siz
 	writer.add({atMs: monotonicMs(), counter: 2, changes: [c]});
 	await writer.flush();
 	t.deepEqual(pendingBefore.slice(2), [measureChange(c)]);
+});
+
+test('marks overdue events on the local disk, but does not wait while that disk is stalled', async t => {
+	const {state, history, record} = setUp(t);
+	const mark = join(state.directory, 'history-unwritten');
+	// Opening a FIFO for writing blocks until it has a reader.
+	execFileSync('mkfifo', [`${mark}.next`]);
+	state.untilDelivered = async () => Promise.reject(new Error('stalled'));
+	record();
+	t.false(await history.flush());
+	t.false(existsSync(mark));
+
+	await readFile(`${mark}.next`);
+	t.true(
+		await pollUntil(async () => !(await history.flush()) && existsSync(mark), {
+			intervalMs: 10,
+			timeoutMs: 30_000,
+		}),
+	);
+	state.untilDelivered = async () => Promise.resolve();
+	await history.stop();
+	t.false(existsSync(mark));
 });
 
 test('measures the free space through a backing', async t => {
