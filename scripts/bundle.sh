@@ -1,5 +1,5 @@
 #!/bin/bash
-# bundle.sh: bundles the output of tsc into dist/bin, with one file per program and thread plus shared chunks. Part of
+# bundle.sh: bundles the output of tsc into dist/bin, with one file per program, thread and dynamic import. Part of
 # the build (ADR-0030).
 set -eu
 export LC_ALL=C.UTF-8
@@ -25,7 +25,8 @@ bundle() {
 }
 
 rm -rf dist/bin.new
-bundle "${entries[@]/#/dist/src/}" --outdir=dist/bin.new
+# Chunks that all programs share would make each of them parse the others' code at startup.
+for entry in "${entries[@]}"; do bundle "dist/src/$entry" --outdir=dist/bin.new; done
 # A single character beyond Latin-1 makes V8 store the whole file with two bytes per character, in every thread. Strip
 # them from comments.
 sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.mjs

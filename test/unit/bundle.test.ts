@@ -27,12 +27,18 @@ test('bundles the entry point of every thread and subprocess', t => {
 	);
 });
 
-test('no bundle contains the loader for optional native addons', t => {
+const listBundlesWith = (text: string): string[] => {
 	const bin = join(root, 'dist/bin');
-	const loading = readdirSync(bin).filter(name =>
-		readFileSync(join(bin, name), 'utf8').includes('node-gyp-build'),
-	);
-	t.deepEqual(loading, []);
+	return readdirSync(bin).filter(name => readFileSync(join(bin, name), 'utf8').includes(text));
+};
+
+test('no bundle contains the loader for optional native addons', t => {
+	t.deepEqual(listBundlesWith('node-gyp-build'), []);
+});
+
+test('no bundle contains the unused parts of zod', t => {
+	t.notDeepEqual(listBundlesWith('zod/v4/locales/en.js'), []);
+	t.deepEqual(listBundlesWith('zod/v4/locales/de.js'), [], 'only `import * as z` allows tree shaking');
 });
 
 /** Runs a program with one flag, after evaluating `probe` in its process. */

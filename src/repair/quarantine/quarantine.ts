@@ -6,7 +6,7 @@ import {randomBytes} from 'node:crypto';
 import {existsSync} from 'node:fs';
 import {mkdir, open, readdir, readFile, rm, stat, writeFile} from 'node:fs/promises';
 import path from 'node:path';
-import {z} from 'zod';
+import * as z from 'zod';
 import {type Backing} from '../../system/backing/backing.ts';
 import {orNull} from '../../system/backing/files.ts';
 import {writeArchive} from '../../store/backup/archive.ts';
