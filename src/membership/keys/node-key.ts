@@ -26,13 +26,8 @@ const parseNodeKey = (pem: string): NodeKey => {
 	const x509 = new X509Certificate(pem);
 	if (!x509.checkPrivateKey(privateKey)) throw new Error('the key does not match the certificate');
 	const certificate = x509.raw.toString('base64');
-	// Peers are verified by fingerprint. `ca` only keeps Node from loading its bundled root certificates.
-	const secureContext = createSecureContext({
-		key: pem,
-		cert: pem,
-		ca: x509.toString(),
-		minVersion: 'TLSv1.3',
-	});
+	// Peers are verified by fingerprint. Unless `ca` is empty, Node.js 20 parses all its root certificates.
+	const secureContext = createSecureContext({key: pem, cert: pem, ca: [], minVersion: 'TLSv1.3'});
 	return {pem, privateKey, certificate, fingerprint: computeFingerprint(certificate), secureContext};
 };
 
