@@ -74,9 +74,10 @@ export const startNamespaces = async (
 		alive: () => !hasExited() && readPidNamespace(initPid) === pidNamespace,
 		processes: () => listNamespaceProcesses(pidNamespace),
 		end: async () => {
-			// The kernel kills every process in a PID namespace before its init is reaped (pid_namespaces(7)).
+			// The kernel kills every process in a PID namespace before its init is reaped (pid_namespaces(7)). It then
+			// reuses the namespace's number, so a process with that number may belong to another lab.
 			if (!hasExited() && readPidNamespace(initPid) === pidNamespace) process.kill(initPid, 'SIGKILL');
-			await waitFor(() => hasExited() && listNamespaceProcesses(pidNamespace).length === 0, {
+			await waitFor(() => hasExited() && readPidNamespace(initPid) !== pidNamespace, {
 				what: `no process is left in ${pidNamespace}`,
 				intervalMs: 10,
 			}).catch((error: unknown) => {
