@@ -3,7 +3,7 @@
  * Writes the numbers of passed, failed and skipped tests to SCRATCH/counts.
  */
 import {setMaxListeners} from 'node:events';
-import {readFileSync, writeFileSync} from 'node:fs';
+import {mkdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
 import {listDocuments, readDocumentedCommands} from '../support/documents/documented.ts';
@@ -31,6 +31,12 @@ const directory = resolve(
 	`test-results${process.getuid?.() === 0 ? '' : '-user'}`,
 	patterns.length === 0 ? tier : `${tier}-selection`,
 );
+
+// Tests start Python hundreds of times, and a version manager's shim takes eight times as long as the system's Python.
+// If that is missing, the search in PATH skips the dangling link.
+mkdirSync(join(scratch, 'bin'));
+symlinkSync('/usr/bin/python3', join(scratch, 'bin/python3'));
+process.env['PATH'] = `${join(scratch, 'bin')}:${process.env['PATH'] ?? ''}`;
 
 const say = (text: string): void => void process.stdout.write(`${text}\n`);
 

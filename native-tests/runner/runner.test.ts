@@ -11,6 +11,7 @@ import {checkCitedTests, checkExecutedCommands} from './citations.ts';
 import {type JobResult, runJob} from './job.ts';
 import {toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
+import {waitFor} from '../support/wait-for.ts';
 import {CAPACITY, runWithinCapacity} from './schedule.ts';
 
 const createDirectory = (t: ExecutionContext): string => {
@@ -57,6 +58,27 @@ test('runs every job once, and fills the capacity without exceeding it', async t
 		},
 	);
 	t.deepEqual(totals, [CAPACITY - 1, CAPACITY, 3, CAPACITY]);
+});
+
+test('starts a third job only when the CPUs have had spare time', async t => {
+	const events: string[] = [];
+	const samples = [false, false, true, false];
+	let isOver = false;
+	await runWithinCapacity(
+		[1, 1, 1, 1, 0].map(load => ({load})),
+		async ({load}) => {
+			events.push(`load ${load}`);
+			await waitFor(() => isOver, {what: 'all samples are taken'});
+		},
+		async () => {
+			await setImmediate();
+			const sample = samples.shift();
+			isOver = sample === undefined;
+			if (!isOver) events.push(sample === true ? 'spare' : 'busy');
+			return sample === true;
+		},
+	);
+	t.deepEqual(events, ['load 1', 'load 1', 'load 0', 'busy', 'busy', 'spare', 'load 1', 'busy', 'load 1']);
 });
 
 test('a resumed run repeats the jobs that failed or skipped a test, and a new run repeats all', t => {

@@ -45,6 +45,11 @@ const OTHER_GLUSTER =
 	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
 const SCHEDULES = bySize({small: 1000, full: 10_000});
 
+/** The small run of the checker must reach its minimums on a slow machine too (checker/workload.ts). */
+const CHECKER_ENV = {
+	HEKAFS_CHECKER_SLOWDOWN: process.env['HEKAFS_CHECKER_SLOWDOWN'] ?? bySize({small: '3', full: '1'}),
+};
+
 const AVA = ['node', 'node_modules/.bin/ava'];
 /** With autogroup scheduling (sched(7)), only the nice value of the whole session counts against other sessions. */
 const AT_IDLE_PRIORITY = [
@@ -168,7 +173,13 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 			env: {HEKAFS_SCHEDULES: String(SCHEDULES)},
 			load: 0,
 		}));
-	const native = nativeJobs().map(job => ({...job, env: {HEKAFS_TEST_IMAGES: join(scratch, 'images')}}));
+	const native = nativeJobs().map(job => ({
+		...job,
+		env: {
+			HEKAFS_TEST_IMAGES: join(scratch, 'images'),
+			...(job.name === 'checker/consistency' && CHECKER_ENV),
+		},
+	}));
 	const node24 = (isWhole ? nativeJobs(SMOKE) : [...plainUnit, ...nativeJobs()]).map(onNode24);
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
 	// One smoke test covers both, as on Debian 13. The package test runs Node.js 24 with the installed GlusterFS.
