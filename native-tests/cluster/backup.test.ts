@@ -62,6 +62,7 @@ const backUpUnderWriters = async (
 	for (const host of hosts) await host.writeFile(STOP_FILE, '');
 	for (const writer of writers) t.is(await writer.exited, 0, writer.output());
 	t.is(backup.exitCode, 0, backup.stdout + backup.stderr);
+	t.log(backup.stderr);
 	t.like(JSON.parse(backup.stdout), {consistent: true});
 	for (const i of hosts.keys()) {
 		const read = async (name: string) =>

@@ -138,7 +138,9 @@ nativeTest(
 		const twins = [h2, h3];
 		for (const [how, reaction] of Object.entries(REACTIONS)) {
 			const watcherScript = `while inotifywait -q -e close_write,delete_self ${D}/a; do ${reaction}; echo >>/run/${how}; done`;
-			for (const twin of twins) await twin.spawn(['sh', '-c', watcherScript]);
+			const loops = await Promise.all(
+				twins.map(async twin => twin.spawn(['setsid', 'sh', '-c', watcherScript])),
+			);
 			const countReactions = async (): Promise<readonly number[]> =>
 				Promise.all(twins.map(async twin => (await twin.exec(['cat', `/run/${how}`])).stdout.length));
 			let before: readonly number[] = [0, 0];
@@ -164,7 +166,8 @@ nativeTest(
 			t.log(`reactions of both watchers (${how}): ${before.join(', ')}`);
 			// Suppressing the loop must not have suppressed later events.
 			await waitForReactions('again');
-			for (const twin of twins) await twin.exec(['pkill', '-x', 'inotifywait']);
+			// A loop that is reacting has no inotifywait, so end its whole process group.
+			for (const loop of loops) if (loop.running()) process.kill(-loop.outsidePid, 'SIGKILL');
 		}
 
 		const inotify = await watch(h2, D);

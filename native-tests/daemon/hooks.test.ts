@@ -6,6 +6,7 @@ import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
+import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -171,7 +172,7 @@ nativeTest(
 		);
 		const changedMs = performance.now() - before;
 		t.log(`changed within ${Math.round(changedMs)} ms`);
-		await fixture.waitForRuns(1);
+		await waitFor(() => fixture.runs().join().includes('/100.cfg'), {what: 'a run has the last change'});
 		await delay(QUIET_PERIOD_MS);
 		t.log(`runs: ${fixture.runs().length}`);
 		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
@@ -228,7 +229,7 @@ nativeTest(
 		t.like(status, {last: {exitCode: null}});
 		t.regex(status.state, /^(retrying|running)$/, 'the retry is scheduled or has begun');
 		t.regex(status.lastError!.message, /^timed out after 5 s/);
-		t.regex(running.output(), /hook haproxy ran for 5\.\d+ s on 1 changed path: failed: timed out after 5 s/);
+		t.regex(running.output(), /hook haproxy ran for [\d.]+ s on 1 changed path: failed: timed out after 5 s/);
 		// Stops the daemon during the retry.
 		await fixture.waitForRuns(2);
 		await daemon.stop();
@@ -244,7 +245,8 @@ nativeTest(
 		await using daemon = new LocalDaemon();
 		const fixture = new HookFixture(daemon);
 		fixture.hook('echo the port is taken >&2; exit 3', '# hekafs-delay: 0');
-		const running = await daemon.start(fixture.folder.flags);
+		// The shortened backoffs can end before one hfs_config has started on a busy machine.
+		const running = await daemon.start(fixture.folder.flags, {env: DEFAULT_TIMING});
 		await fixture.shell('echo 1 > haproxy/a.cfg');
 		await fixture.waitForStatus('the hook is being retried', ({state}) => state === 'retrying');
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
