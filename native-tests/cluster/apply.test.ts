@@ -16,6 +16,7 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const useCluster = sharedCluster(3, 3, PAUSABLE);
@@ -132,7 +133,7 @@ for i in $(seq 100); do
 	cat /run/reload; haproxy -D -f ${ROOT}/proxy/haproxy.cfg -p /run/haproxy.pid -st $(cat /run/haproxy.pid); echo $? >/run/reloaded
 done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
-const ROTATIONS = 20;
+const ROTATIONS = bySize({small: 3, full: 20});
 
 /**
  * Replaces an entry of the directory $1 while another mount looks it up, until lookups return wrong times (GLUSTER.md

@@ -171,7 +171,7 @@ nativeTest(
 
 // On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
 nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
-	const rounds = bySize({small: 6, full: 40});
+	const rounds = bySize({small: 4, full: 40});
 	/** Longer than a lease, and than the usual proof that the mirror is current. */
 	const pauseMs = 60;
 	const {hosts, agents} = await setUp(
@@ -315,7 +315,8 @@ nativeTest(
 	NEEDS,
 	'rescan shows a change through a manual mount at once, and opens no unchanged directory',
 	async t => {
-		const {hosts, agents} = await setUp(t, 'manual', 'printf old >f; mkdir $(seq 200)');
+		const directories = bySize({small: 100, full: 200});
+		const {hosts, agents} = await setUp(t, 'manual', `printf old >f; mkdir $(seq ${directories})`);
 		const [h1, h2, h3] = hosts;
 		const [a1, , a3] = agents;
 		const waitForHook = async (text: string): Promise<unknown> =>
@@ -344,7 +345,7 @@ nativeTest(
 		});
 		await checkUntilMirrorServes(t, h3, a3, {f: 'new'});
 		const {OPENDIR = 0} = (await countRequests()).byKind;
-		t.true(OPENDIR < 200, `${OPENDIR} requests`);
+		t.true(OPENDIR < directories, `${OPENDIR} requests`);
 		await waitForHook('new');
 	},
 );

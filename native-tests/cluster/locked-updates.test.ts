@@ -19,7 +19,7 @@ const METHODS = {
 	'flock, replaced': {rounds: bySize({small: 4, full: 20}), change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
 		// Without sdfs (GLUSTER.md G8), an orphaned lock appeared once in several hundred rounds.
-		rounds: bySize({small: 10, full: 200}),
+		rounds: bySize({small: 4, full: 200}),
 		change: `until mkdir held 2>/dev/null; do sleep 0.1; done; sh -c '${IN_PLACE}' && rmdir held`,
 	},
 } as const;

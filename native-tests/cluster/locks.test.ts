@@ -132,11 +132,12 @@ nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder',
 });
 
 nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
-	await using cluster = await Cluster.startServing(4, 1);
-	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
+	await using cluster = await Cluster.startServing(bySize({small: 3, full: 4}), 1);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	const [other, client] = cluster.lab.hosts.slice(-2) as [Host, Host];
 	const start = await createLockerFactory(t, h1);
-	const holder = await start(h4, 'hold');
-	const contenders = [await start(h1, 'rival'), await start(h3, 'rival')];
+	const holder = await start(client, 'hold');
+	const contenders = [await start(h1, 'rival'), await start(other, 'rival')];
 	for (const [host, command] of [
 		[h2, 'serve'],
 		...bySize({small: [], full: [[h3, 'serve'] as const]}),
@@ -146,7 +147,7 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 		checkLocksUnchanged(t, `after ${command} on ${host.name}`, {
 			holder,
 			others: contenders,
-			log: cluster.readDaemonOutput(h4),
+			log: cluster.readDaemonOutput(client),
 		});
 	}
 	holder.signal('SIGKILL');

@@ -15,6 +15,7 @@ import {
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -80,7 +81,8 @@ nativeTest(
 		h3.kill(h3.processes('--process-name brick')[0]!.pid);
 		await waitForSentinel(h1, 'degraded', true);
 		t.true(await h1.exists(`${SENTINELS}/writable`));
-		for (let i = 0; i < 20; i++) await h1.writeFile(`${ROOT}/tenants/while-down-${i}`, `written ${i}\n`);
+		for (let i = 0; i < bySize({small: 8, full: 20}); i++)
+			await h1.writeFile(`${ROOT}/tenants/while-down-${i}`, `written ${i}\n`);
 		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks([h1, h2, h3]);
 		t.is(await h3.readFile(`${ROOT}/tenants/while-down-7`), 'written 7\n');

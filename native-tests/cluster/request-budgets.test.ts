@@ -49,13 +49,15 @@ const isWithinBudget = async (
 ): Promise<boolean> => {
 	const {perOperation, perSecond} = BUDGETS[name];
 	const runs: Measurement[] = [];
-	while (runs.length < RUNS) runs.push(await run());
-	const shares = runs.map(({requests, operations, seconds}) => {
+	const shares: number[] = [];
+	while (runs.length < RUNS && Math.min(...shares) > 1) {
+		runs.push(await run());
+		const {requests, operations, seconds} = runs.at(-1)!;
 		const {total} = requests!;
 		const budget = Math.round(perOperation * operations + perSecond * seconds);
 		t.log(`${name}: ${total} of ${budget} requests, ${operations} operations in ${seconds.toFixed(1)} s`);
-		return total / budget;
-	});
+		shares.push(total / budget);
+	}
 	t.log(`${name}, per operation: ${formatRequestKinds(runs)}`);
 	t.true(Math.min(...shares) > 0, 'requests are counted');
 	return Math.min(...shares) <= 1;

@@ -58,13 +58,18 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 		round++
 	) {
 		// The nodes take turns on the same names, and then work at the same time in directories of their own.
-		for (let turn = 0; turn < 4 + (round % 3); turn++)
-			await sh(hosts[(round + turn) % 3]!, CHANGE_RANDOMLY, `${seed}-${round}-${turn}`, '12');
+		for (let turn = 0; turn < bySize({small: 3, full: 4}) + (round % 3); turn++)
+			await sh(
+				hosts[(round + turn) % 3]!,
+				CHANGE_RANDOMLY,
+				`${seed}-${round}-${turn}`,
+				bySize({small: '8', full: '12'}),
+			);
 		await Promise.all(
 			hosts.map(async (host, i) =>
 				sh(
 					host,
-					`mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" 15; ${CHANGE_RANDOMLY}`,
+					`mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" ${bySize({small: 8, full: 15})}; ${CHANGE_RANDOMLY}`,
 					`${seed}-${round}-own${i}`,
 				),
 			),

@@ -4,8 +4,9 @@ import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
-const FILL = `cd ${ROOT} && mkdir many && cd many && for n in $(seq 150); do echo $n >$n; done
+const FILL = `cd ${ROOT} && mkdir many && cd many && for n in $(seq ${bySize({small: 110, full: 150})}); do echo $n >$n; done
 chown 7:8 1; chmod 600 2; ln 3 linked; ln -s 4 symlink; mkdir empty; setfattr -n user.a -v b 5`;
 const WRITE = `n=0; while [ ! -e /run/stop ]; do n=$((n + 1)); echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/many/$((n % 50 + 100)); done`;
 

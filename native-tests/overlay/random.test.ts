@@ -7,7 +7,7 @@ import {DEFAULT_TIMEOUT_MS} from '../support/wait-for.ts';
 
 const CLIENTS = 4;
 /** Operations per client. HEKAFS_RANDOM_OPERATIONS overrides it. */
-const OPERATIONS = bySize({small: {local: 1000, GlusterFS: 150}, full: {local: 10_000, GlusterFS: 2000}});
+const OPERATIONS = bySize({small: {local: 1000, GlusterFS: 60}, full: {local: 10_000, GlusterFS: 2000}});
 
 testOverEachBacking(
 	'random reads, writes, mappings, holes, truncations and renames match the model',

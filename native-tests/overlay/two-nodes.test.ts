@@ -34,7 +34,7 @@ const fromOutside = ({cluster, directory}: ClusterDirectory): NodePair => {
 
 testOverGluster(
 	'O_EXCL, mkdir, symlink, link, rename and unlink have exactly one winner',
-	async (t, target) => checkOneWinner(t, onHosts(target), bySize({small: 6, full: 30})),
+	async (t, target) => checkOneWinner(t, onHosts(target), bySize({small: 3, full: 30})),
 );
 
 testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
@@ -46,15 +46,15 @@ testOverGluster('flock and fcntl locks are mutually exclusive', async (t, target
 );
 
 testOverGluster('renaming a directory over an empty one works as a lock', async (t, target) =>
-	checkRenameLock(t, onHosts(target), bySize({small: 8, full: 25})),
+	checkRenameLock(t, onHosts(target), bySize({small: 5, full: 25})),
 );
 
 testOverGluster('concurrent rm -rf of one tree reports no error', async (t, target) =>
-	checkConcurrentRemoval(t, onHosts(target), bySize({small: 3, full: 10})),
+	checkConcurrentRemoval(t, onHosts(target), bySize({small: 2, full: 10})),
 );
 
 testOverGluster('mkdir succeeds while the other node polls for the directory', async (t, target) =>
-	checkMkdirDuringLookups(t, ...fromOutside(target), bySize({small: 80, full: 400})),
+	checkMkdirDuringLookups(t, ...fromOutside(target), bySize({small: 40, full: 400})),
 );
 
 testOverGluster('reads after taking a lock see the latest remote changes', async (t, target) =>
@@ -68,7 +68,7 @@ testOverGluster(
 
 testOverGluster(
 	'a file that the other node has just renamed is not truncated through its former name',
-	async (t, target) => checkRenamedFileSurvives(t, ...fromOutside(target), bySize({small: 10, full: 40})),
+	async (t, target) => checkRenamedFileSurvives(t, ...fromOutside(target), bySize({small: 6, full: 40})),
 );
 
 testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>

@@ -8,6 +8,7 @@ import {hfsConfigPath} from '../support/programs.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -17,7 +18,10 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.startServing(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(`mkdir ${ROOT}/many && cd ${ROOT}/many && for i in $(seq 100); do echo $i > $i; done`, []);
+		await h1.shell(
+			`mkdir ${ROOT}/many && cd ${ROOT}/many && for i in $(seq ${bySize({small: 20, full: 100})}); do echo $i > $i; done`,
+			[],
+		);
 		const terminal = `script -qec 'node ${hfsConfigPath} serve' /dev/null`;
 		const shown = await h2.exec(['sh', '-c', terminal], {env: {TERM: 'xterm'}});
 		t.is(shown.exitCode, 0, shown.stdout);

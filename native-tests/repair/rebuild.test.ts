@@ -4,7 +4,7 @@ import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {IS_FULL_SIZE} from '../support/size.ts';
+import {bySize, IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -16,7 +16,9 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(`mkdir ${ROOT}/d && for i in $(seq 50); do echo $i > ${ROOT}/d/$i; done`);
+		await h1.shell(
+			`mkdir ${ROOT}/d && for i in $(seq ${bySize({small: 10, full: 50})}); do echo $i > ${ROOT}/d/$i; done`,
+		);
 
 		cluster.daemon(h3).signal('SIGTERM');
 		await cluster.daemon(h3).exited;

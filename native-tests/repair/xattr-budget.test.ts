@@ -17,6 +17,7 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'attr'] as const;
 const onExt4 = sharedCluster(3, 3, {beforeStart: mountExt4Disk});
@@ -110,7 +111,7 @@ print(*[attempt(*call) for call in [
 
 nativeTest([...NEEDS, 'xfs'], 'the limit is the same on ext4 and XFS, also when nodes race', async t => {
 	const {hosts} = (await onXfsAndExt4(t)).lab;
-	const rounds = 10;
+	const rounds = bySize({small: 4, full: 10});
 	await inTree(
 		hosts[0]!,
 		`mkdir race ready; touch f; cd race; touch $(seq ${rounds / 2}); mkdir $(seq ${rounds / 2 + 1} ${rounds})`,

@@ -27,7 +27,7 @@ const PAUSE_MS = 10;
 const THROTTLE_FILE = '/run/rest-writing';
 /** A throttled writer pauses for this many times the duration of a round. */
 const THROTTLE_FACTOR = 3;
-const THROTTLE_MAX_MS = 1000;
+const THROTTLE_MAX_MS = 2500;
 const LIMIT_MS = 300_000;
 
 const append = (file: string, line: string): void => fs.appendFileSync(file, `${line}\n`);

@@ -213,7 +213,10 @@ export class Cluster implements AsyncDisposable {
 			await options.beforeStart?.(host);
 			await restoreImage(image, host);
 		};
-		const cluster = await Cluster.#startDaemons(await Lab.up(count, {glusterd: true, prepare}), options);
+		const cluster = await Cluster.#startDaemons(
+			await Lab.up(count, {glusterd: 'restored', prepare}),
+			options,
+		);
 		return cluster.#waitUntilHealthy();
 	}
 

@@ -23,8 +23,11 @@ process.env['PATH'] = (process.env['PATH'] ?? '')
 	.join(':');
 
 export interface LabOptions {
-	/** Whether to start a real or fake (`stand-in`) glusterd on each host and form one pool. Default: false. */
-	readonly glusterd?: boolean | 'stand-in';
+	/**
+	 * Whether to start a real or fake (`stand-in`) glusterd on each host and form one pool. With `restored`, `prepare`
+	 * provides the state of a pool. Default: false.
+	 */
+	readonly glusterd?: boolean | 'stand-in' | 'restored';
 	/** Called for each host before anything runs there. */
 	readonly prepare?: (host: Host) => Promise<void>;
 	/** Absolute path of the built clone whose hekafsd and hfs_config the hosts run. Default: this clone. */
@@ -84,9 +87,9 @@ export class Lab implements AsyncDisposable {
 			for (let index = 1; index <= count; index += 1) await lab.addHost();
 			for (const host of lab.hosts) await prepare?.(host);
 			if (glusterd === 'stand-in') await installFakeGlusterd(lab.hosts);
-			else if (glusterd) {
+			else if (glusterd !== false) {
 				await Promise.all(lab.hosts.map(host => host.startGlusterd()));
-				await probePeers(lab.hosts);
+				await (glusterd === 'restored' ? waitForPeers : probePeers)(lab.hosts);
 			}
 			return lab;
 		} catch (error) {
