@@ -28,6 +28,7 @@ export class UnwrittenMark {
 			this.inheritedMs = undefined;
 		}
 		this.#exists = this.inheritedMs !== undefined;
+		this.#wantedMs = this.inheritedMs;
 	}
 
 	/**
@@ -46,7 +47,8 @@ export class UnwrittenMark {
 
 	/** Waits for all updates, without a time limit. */
 	async drain(): Promise<void> {
-		await this.#lock(() => undefined);
+		// `update` relies on every queued task to write.
+		await this.#lock(async () => this.#write());
 	}
 
 	async #write(): Promise<void> {
