@@ -2,7 +2,7 @@
 import path from 'node:path';
 import type {ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
-import {copyBuild, makeIncompatible, prependCode} from '../support/daemon/other-build.ts';
+import {changeMainBundle, copyBuild, makeIncompatible, prependCode} from '../support/daemon/other-build.ts';
 import {type PythonClient, startPython} from '../support/clients/python.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -44,20 +44,21 @@ const kill = async ({child, ended}: DaemonProcess): Promise<void> => {
 	await ended;
 };
 
-nativeTest(
-	NEEDS,
-	'after a crash, an incompatible hekafsd logs why it cannot take over and remounts',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const program = copyBuild(daemon.directory);
-		makeIncompatible(program);
-		const running = await daemon.start();
-		const writer = await startWriter(t, daemon);
-		await kill(running);
-		await checkRemounted(t, daemon, await daemon.start({}, {program}), /another version/);
-		await checkWriterReleased(t, writer);
-	},
-);
+for (const [part, change] of Object.entries({workers: makeIncompatible, 'main thread': changeMainBundle}))
+	nativeTest(
+		NEEDS,
+		`after a crash, a hekafsd with other code in its ${part} logs why it cannot take over and remounts`,
+		async t => {
+			await using daemon = new LocalDaemon();
+			const program = copyBuild(daemon.directory);
+			change(program);
+			const running = await daemon.start();
+			const writer = await startWriter(t, daemon);
+			await kill(running);
+			await checkRemounted(t, daemon, await daemon.start({}, {program}), /another version/);
+			await checkWriterReleased(t, writer);
+		},
+	);
 
 nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
 	await using daemon = new LocalDaemon();

@@ -104,8 +104,12 @@ const listLeftoverProcesses = ({hekafsd, anchor, guard}: TakeoverRecord): readon
 const takeLock = async (record: number): Promise<boolean> =>
 	pollUntil(() => flock(record, LOCK.EX | LOCK.NB) >= 0, {intervalMs: POLL_MS, timeoutMs: LOCK_TIMEOUT_MS});
 
-/** Hashing one file suffices, because it imports shared modules by their content digests (scripts/bundle.sh). */
-const hashBinary = (): string => createHash('sha256').update(readFileSync(OVERLAY_WORKER_PATH)).digest('hex');
+/** Covers the workers' bundle, and this one, which allocates their tables and has its digest in its name (scripts/bundle.sh). */
+const hashBinary = (): string =>
+	createHash('sha256')
+		.update(readFileSync(OVERLAY_WORKER_PATH))
+		.update(path.basename(import.meta.url))
+		.digest('hex');
 
 /** Takes over the handover state from a crashed process's memory, or returns the reason why that is impossible. */
 const takeOverFromMemory = (

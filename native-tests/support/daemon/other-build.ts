@@ -1,5 +1,5 @@
 /** Derives a hekafsd from the current build that behaves like another version. */
-import {cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
+import {cpSync, readdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {hekafsdPath, repositoryPath} from '../programs.ts';
 
@@ -20,6 +20,15 @@ export const makeIncompatible = (program: string): void => {
 		const changed = text.replace(/^(var FORMAT = )(\d+);$/m, '$1$2$2;');
 		writeFileSync(path.join(bin, name), name === 'serving-thread.mjs' ? `${text}\n// another\n` : changed);
 	}
+};
+
+/** Gives the main thread's bundle of a copied build another digest, as a change that the workers do not import would. */
+export const changeMainBundle = (program: string): void => {
+	const bin = path.dirname(program);
+	const name = readdirSync(bin).find(each => each.startsWith('daemon-'))!;
+	renameSync(path.join(bin, name), path.join(bin, 'daemon-OTHER.mjs'));
+	const entry = path.join(bin, 'hekafsd.mjs');
+	writeFileSync(entry, readFileSync(entry, 'utf8').replace(name, 'daemon-OTHER.mjs'));
 };
 
 /** Inserts JavaScript at the start of a copied program, after the shebang line. */
