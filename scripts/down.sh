@@ -88,10 +88,10 @@ refuse_careless_purge() {
 # /var/log) or be mount points, which must stay.
 delete_data() {
 	local path ours
-	# .new is a temporary file, and .old one that an admin has renamed. The record goes last, so that an interrupted run
-	# can be repeated. addresses.json and secret are left over from version 0.2.
+	# .new and .next are temporary files, and .old is one that an admin has renamed. The record goes last, so that an
+	# interrupted run can be repeated. addresses.json and secret are left over from version 0.2.
 	ours=("$log"/{hekafsd,client,brick,self-heal,mark,repair}.log{,.*}
-		"$state"/{addresses.json,bricks,brick-clocks.json,copy,copy.pending,copy.pending.next,disk-probe,hekafsd.pid,history-unwritten,hooks,journal.json,keyring.json,machine.json,peer-names.json,peer-names.json.next,node.pem,node-uuid,program,quarantine,recovery,reset-identity,retired,scrub.json,secret,seed,state.json}{,.new,.old}
+		"$state"/{addresses.json,bricks,brick-clocks.json,copy,copy.pending,disk-probe,hekafsd.pid,history-unwritten,hooks,journal.json,keyring.json,machine.json,peer-names.json,node.pem,node-uuid,program,quarantine,recovery,reset-identity,retired,scrub.json,secret,seed,state.json}{,.new,.next,.old}
 		"$record")
 	for path in "${ours[@]}"; do
 		[ -z "$(mounts_below "$path")" ] || fail "something is mounted at $path or below it" "Unmount it first." 6

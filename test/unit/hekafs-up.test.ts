@@ -122,7 +122,13 @@ test('--purge deletes the files that FORMATS.md lists, and no others', t => {
 	const [logs] = /^In `--log`:.*?\. /m.exec(formats)!;
 	const inLog = [...logs.matchAll(/`([\w-]+\.log)`/g)].map(([, name]) => name!);
 	t.true(inState.length > 10 && inLog.length > 4);
-	for (const name of [...inState, 'state.json.old', 'lost+found/file', 'theirs/state.json'])
+	for (const name of [
+		...inState,
+		'state.json.old',
+		'state.json.next',
+		'lost+found/file',
+		'theirs/state.json',
+	])
 		createFile(directory, name);
 	for (const name of [...inLog, 'client.log.1', 'brick.log.2.gz', 'syslog', 'mail.log'])
 		createFile(directory, 'log', name);
