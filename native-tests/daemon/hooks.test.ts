@@ -229,7 +229,10 @@ nativeTest(
 		t.like(status, {last: {exitCode: null}});
 		t.regex(status.state, /^(retrying|running)$/, 'the retry is scheduled or has begun');
 		t.regex(status.lastError!.message, /^timed out after 5 s/);
-		t.regex(running.output(), /hook haproxy ran for [\d.]+ s on 1 changed path: failed: timed out after 5 s/);
+		t.regex(
+			running.output(),
+			/hook haproxy ran for [5-9]\.\d+ s on 1 changed path: failed: timed out after 5 s/,
+		);
 		// Stops the daemon during the retry.
 		await fixture.waitForRuns(2);
 		await daemon.stop();
