@@ -461,7 +461,7 @@ export class History {
 
 	async #setMark(): Promise<void> {
 		if (this.#unwrittenSinceMs === undefined) return;
-		await this.#mark.update(this.#unwrittenSinceMs + this.#options.clock.update());
+		await this.#mark.set(this.#unwrittenSinceMs + this.#options.clock.update());
 	}
 
 	async #tryFlush(): Promise<boolean> {
@@ -475,7 +475,7 @@ export class History {
 		}
 		if (this.#writer.pendingBytes === 0) {
 			this.#unwrittenSinceMs = undefined;
-			void this.#mark.update(undefined);
+			this.#mark.clear();
 		}
 		return true;
 	}

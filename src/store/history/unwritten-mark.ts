@@ -32,11 +32,20 @@ export class UnwrittenMark {
 	}
 
 	/**
-	 * Creates the file unless it exists, or removes it.
-	 * @param sinceMs The cluster time of the oldest unwritten event; undefined if all are written.
+	 * Creates the file unless it exists.
+	 * @param sinceMs The cluster time of the oldest unwritten event.
 	 * @returns Resolves when that is done or has failed, or after a second.
 	 */
-	async update(sinceMs: number | undefined): Promise<void> {
+	async set(sinceMs: number): Promise<void> {
+		return this.#update(sinceMs);
+	}
+
+	/** Starts to remove the file. */
+	clear(): void {
+		void this.#update(undefined);
+	}
+
+	async #update(sinceMs: number | undefined): Promise<void> {
 		this.#wantedMs = sinceMs;
 		if (this.#lock.pendingCount === 0) {
 			const written = this.#lock(async () => this.#write());
@@ -47,7 +56,7 @@ export class UnwrittenMark {
 
 	/** Waits for all updates, without a time limit. */
 	async drain(): Promise<void> {
-		// `update` relies on every queued task to write.
+		// `#update` relies on every queued task to write.
 		await this.#lock(async () => this.#write());
 	}
 
