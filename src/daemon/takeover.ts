@@ -104,7 +104,10 @@ const listLeftoverProcesses = ({hekafsd, anchor, guard}: TakeoverRecord): readon
 const takeLock = async (record: number): Promise<boolean> =>
 	pollUntil(() => flock(record, LOCK.EX | LOCK.NB) >= 0, {intervalMs: POLL_MS, timeoutMs: LOCK_TIMEOUT_MS});
 
-/** Covers the workers' bundle, and this one, which allocates their tables and has its digest in its name (scripts/bundle.sh). */
+/**
+ * Hashes the code that defines the layout of the shared tables: the workers' bundle, and the main thread's bundle,
+ * whose file name contains its digest (scripts/bundle.sh).
+ */
 const hashBinary = (): string =>
 	createHash('sha256')
 		.update(readFileSync(OVERLAY_WORKER_PATH))
