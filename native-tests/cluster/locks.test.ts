@@ -134,10 +134,10 @@ nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder',
 nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 	await using cluster = await Cluster.startServing(bySize({small: 3, full: 4}), 1);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	const [other, client] = cluster.lab.hosts.slice(-2) as [Host, Host];
+	const [lastToServe, client] = cluster.lab.hosts.slice(-2) as [Host, Host];
 	const start = await createLockerFactory(t, h1);
 	const holder = await start(client, 'hold');
-	const contenders = [await start(h1, 'rival'), await start(other, 'rival')];
+	const contenders = [await start(h1, 'rival'), await start(lastToServe, 'rival')];
 	for (const [host, command] of [
 		[h2, 'serve'],
 		...bySize({small: [], full: [[h3, 'serve'] as const]}),
