@@ -1,6 +1,7 @@
 /** Automatic scrubs, the scrub before a rebuild, and a scrub of many files. */
+import {type ExecutionContext} from 'ava';
 import {createAdmin} from '../support/cluster/admin.ts';
-import {Cluster, ROOT} from '../support/cluster/cluster.ts';
+import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {listArchived} from '../support/cluster/recovery.ts';
@@ -8,13 +9,15 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
-import {bySize} from '../support/size.ts';
+import {AUTOMATIC_SCRUBS, bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const manualOnly = sharedCluster(3, 3, {env: {HEKAFS_SCRUB_INTERVAL: '0'}});
 /** A rebuild consists of two scrubs, a repair and two changes of the server set. */
 const REBUILD_TIMEOUT_MS = 480_000;
+const SERVERS = bySize({small: 2, full: 3});
+const REPAIRED = /file has different contents; repairing h2 from h1/;
 const SCRUBBED = /scrub: \d+ entries compared/;
 
 const waitUntilRepaired = async (host: Host): Promise<unknown> =>
@@ -23,26 +26,35 @@ const waitUntilRepaired = async (host: Host): Promise<unknown> =>
 		intervalMs: 500,
 	});
 
-nativeTest(NEEDS, 'a server that has restarted is scrubbed', async t => {
-	await using cluster = await Cluster.startServing(3);
-	const [h1, , h3] = cluster.lab.hosts as [Host, Host, Host];
+/** Starts a cluster, writes `file`, and waits for a scrub. Between two servers, the file's history decides a repair. */
+const startScrubbed = async (
+	t: ExecutionContext,
+	env: Readonly<Record<string, string>>,
+): Promise<Cluster> => {
+	const cluster = await Cluster.startServing(SERVERS, SERVERS, {env});
+	t.teardown(async () => cluster[Symbol.asyncDispose]());
+	const h1 = cluster.host(1);
 	await h1.shell(`echo right >${ROOT}/file`);
+	await runHfsConfig(h1, 'history', 'file');
 	await cluster.daemon(h1).waitForOutput(SCRUBBED);
-	await stopHekafsd(cluster.daemon(h3));
-	await inBrick(h3, 'corrupt file');
-	await cluster.start(h3);
-	await waitUntilRepaired(h3);
-	t.regex(cluster.readDaemonOutput(h1), /file has different contents; repairing h3 from h1, h2/);
+	return cluster;
+};
+
+nativeTest(NEEDS, 'a server that has restarted is scrubbed', async t => {
+	const cluster = await startScrubbed(t, AUTOMATIC_SCRUBS);
+	const h2 = cluster.host(2);
+	await stopHekafsd(cluster.daemon(h2));
+	await inBrick(h2, 'corrupt file');
+	await cluster.start(h2);
+	await waitUntilRepaired(h2);
+	t.regex(cluster.readDaemonOutput(cluster.host(1)), REPAIRED);
 });
 
 nativeTest(NEEDS, 'bricks are scrubbed periodically', async t => {
-	await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_SCRUB_INTERVAL: '10'}});
-	const [h1, h2] = cluster.lab.hosts as [Host, Host];
-	await h1.shell(`echo right >${ROOT}/file`);
-	await cluster.daemon(h1).waitForOutput(SCRUBBED);
-	await inBrick(h2, 'corrupt file');
-	await waitUntilRepaired(h2);
-	t.regex(cluster.readDaemonOutput(h1), /file has different contents; repairing h2 from h1, h3/);
+	const cluster = await startScrubbed(t, {HEKAFS_SCRUB_INTERVAL: '10'});
+	await inBrick(cluster.host(2), 'corrupt file');
+	await waitUntilRepaired(cluster.host(2));
+	t.regex(cluster.readDaemonOutput(cluster.host(1)), REPAIRED);
 });
 
 nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its vote', async t => {

@@ -4,12 +4,13 @@ import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {inBrick} from '../support/cluster/scrub.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {AUTOMATIC_SCRUBS} from '../support/size.ts';
 
 nativeTest(
 	[...LAB, 'gluster'],
 	'reports the files that a heal has set back, until they are restored or accepted',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 3);
+		await using cluster = await Cluster.startServing(3, 3, {env: AUTOMATIC_SCRUBS});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h2.shell(
 			`cd ${ROOT}; echo old-content | tee public private >rolled-back; chmod 600 private; cp -p rolled-back /run/saved`,

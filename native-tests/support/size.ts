@@ -6,8 +6,17 @@ export const IS_FULL_SIZE = process.env['HEKAFS_TEST_SIZE'] === 'full';
 export const bySize = <T>(sizes: {readonly small: T; readonly full: T}): T =>
 	IS_FULL_SIZE ? sizes.full : sizes.small;
 
-/** The environment of a hekafsd with the backoffs and intervals of production. */
-export const DEFAULT_TIMING = {HEKAFS_TIMING_PROFILE: ''};
+/** The environment of a hekafsd that scrubs after each recovery, and hourly, as by default. */
+export const AUTOMATIC_SCRUBS = {HEKAFS_SCRUB_INTERVAL: '3600'};
 
-/** The environment that selects the timing of this run (src/system/util/timing-profile.ts). */
-export const TEST_TIMING = bySize({small: {HEKAFS_TIMING_PROFILE: 'test'}, full: DEFAULT_TIMING});
+/** The environment of a hekafsd with the backoffs and intervals of production. */
+export const DEFAULT_TIMING = {HEKAFS_TIMING_PROFILE: '', ...AUTOMATIC_SCRUBS};
+
+/**
+ * The environment that selects the timing of this run (src/system/util/timing-profile.ts). Most tests have several
+ * recoveries per minute, so the small size omits the scrubs that would follow them.
+ */
+export const TEST_TIMING = bySize({
+	small: {HEKAFS_TIMING_PROFILE: 'test', HEKAFS_SCRUB_INTERVAL: '0'},
+	full: DEFAULT_TIMING,
+});

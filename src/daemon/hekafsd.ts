@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 /** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then imports the daemon. */
 import {setFlagsFromString} from 'node:v8';
+import {hasTestProfile} from '../system/util/timing-profile.ts';
 import {waitForStopSignal} from '../system/util/until-signal.ts';
 
 // After a reload, handle signals at once: being killed while loading would leave a dead mount (ADR-0080).
@@ -14,6 +15,8 @@ if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
 const FLAGS = ['--optimize-for-size', '--semi-space-growth-factor=1', '--no-parallel-scavenge'];
 
 const keepHeapsSmall = (): void => {
+	// The flags cost a tenth of the CPU time of a daemon that runs for only a minute, and tests start hundreds.
+	if (hasTestProfile()) return;
 	for (const flag of FLAGS) setFlagsFromString(flag);
 };
 keepHeapsSmall();

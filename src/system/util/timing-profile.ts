@@ -1,6 +1,12 @@
-/** Lets tests shorten the delays that only express a policy. Inactive unless HEKAFS_TIMING_PROFILE is `test`. */
+/**
+ * Lets tests shorten the delays that only express a policy, and trade memory for CPU time.
+ * Inactive unless HEKAFS_TIMING_PROFILE is `test`.
+ */
 
 const TEST_DIVISOR = 4;
+
+/** Whether this process belongs to a short test. */
+export const hasTestProfile = (): boolean => process.env['HEKAFS_TIMING_PROFILE'] === 'test';
 
 /**
  * Scales a backoff or the interval of a periodic task. Do not use it for a timeout, or for a delay on which
@@ -9,4 +15,4 @@ const TEST_DIVISOR = 4;
  * @returns The delay for this process, in ms.
  */
 export const scalePolicyDelay = (defaultMs: number): number =>
-	process.env['HEKAFS_TIMING_PROFILE'] === 'test' ? defaultMs / TEST_DIVISOR : defaultMs;
+	hasTestProfile() ? defaultMs / TEST_DIVISOR : defaultMs;
