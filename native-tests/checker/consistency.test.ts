@@ -7,7 +7,10 @@ import {formatSummary} from './summary.ts';
 
 /** A fixed seed, so that a new failure points to a code change. */
 const SEED = 13;
-/** The small run ends as soon as one fault of each kind has taken effect. */
+/**
+ * The small run ends as soon as each of its faults has taken effect. repair/scrub.test.ts covers damaged replicas at
+ * every size, and cluster/differential.test.ts an asymmetric partition.
+ */
 const SIZE = bySize({
 	small: {
 		durationMs: 0,
@@ -17,9 +20,7 @@ const SIZE = bySize({
 			'SIGSTOP of the mount',
 			'kill -9 of an announced writer',
 			'SIGSTOP of a lease holder',
-			'damaged replica',
 			'network partition',
-			'asymmetric partition',
 			'power cut',
 			'stalled disk',
 		],

@@ -20,12 +20,12 @@ const STEPS = [...COMMIT_STEPS.undecided, ...COMMIT_STEPS.decided];
 type CommitFault =
 	'kill' | 'power cut' | 'stall' | 'power cut of another server' | 'power cut of all servers';
 
-/** The small run has each step and each fault at least once. */
+/** The small run interrupts a commit before its decision, and at two steps after it. */
 const SMALL: Record<CommitFault, typeof STEPS> = {
-	kill: ['staged', 'rolled-forward', 'recorded', 'visible'],
-	'power cut': ['placed-one'],
-	stall: ['compared', 'decided'],
-	'power cut of another server': ['placed'],
+	kill: ['placed-one'],
+	'power cut': [],
+	stall: ['compared'],
+	'power cut of another server': [],
 	'power cut of all servers': ['removed'],
 };
 

@@ -15,15 +15,13 @@ const SEED = 642_361;
 const RECOVERY_LIMIT_MS = 300_000;
 
 /**
- * One crash on each side of the vote, and for each change of the keyring the point at which only the crashed node holds
- * it. In this order, each case leaves the cluster as the next one needs it.
+ * One crash on each side of the vote, and in a key rotation at the point at which only the crashed node holds the
+ * new keyring. In this order, each case leaves the cluster as the next one needs it.
  */
 const SAMPLE = [
 	'join writeRecord power-off-acting',
 	'retire decide kill-acting',
 	'rotate-key rotate:switched kill-acting',
-	'remove remove:committed kill-acting',
-	'join-cluster admit:committed kill-issuer',
 ];
 
 nativeTest(

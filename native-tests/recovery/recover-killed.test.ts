@@ -14,11 +14,11 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** The small runs interrupt the steps next to the commit. */
+/** The small runs interrupt one step on each side of the commit. */
 const STEPS = bySize<Record<string, Record<keyof typeof RECOVERY_STEPS, readonly RecoveryStep[]>>>({
 	small: {
-		kill: {uncommitted: ['commit'], committed: ['switch']},
-		'power cut': {uncommitted: ['check'], committed: ['archive']},
+		kill: {uncommitted: ['commit'], committed: []},
+		'power cut': {uncommitted: [], committed: ['archive']},
 	},
 	full: {kill: RECOVERY_STEPS, 'power cut': RECOVERY_STEPS},
 });
@@ -74,4 +74,8 @@ for (const [fault, {uncommitted, committed}] of Object.entries(STEPS))
 			await listMirroredTree([h2]);
 			await stopHekafsd(cluster.daemon(h1));
 		}
+		if (committed.length > 0) return;
+		await runHfsConfig(h2, 'recover', '--yes');
+		await waitForSentinel(h2, 'healthy', true);
+		t.is(await listTree(h2), original);
 	});

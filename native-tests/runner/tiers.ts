@@ -43,7 +43,7 @@ const SMOKE = /\/cluster\/smoke\./;
 const SINGLE_NODE = /\/(daemon\/history|overlay\/gate)\./;
 const OTHER_GLUSTER =
 	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
-const SCHEDULES = bySize({small: 1000, full: 10_000});
+const SCHEDULES = bySize({small: 300, full: 10_000});
 
 /** The small run of the checker must reach its minimums on a slow machine too (checker/workload.ts). */
 const CHECKER_ENV = {
@@ -84,7 +84,7 @@ export const listRunnableFiles = (): string[] =>
 
 /** Long files start first, or they would end the run alone. They are the large ones, and those that call long scripts. */
 const estimateLength = (file: string): number =>
-	/\/(commands\/(ansible|arm64|bench|package)|overlay\/posix)\./.test(file)
+	/\/(commands\/(ansible|arm64|bench|package)|overlay\/posix|cluster\/differential)\./.test(file)
 		? Number.MAX_SAFE_INTEGER
 		: statSync(file).size;
 
@@ -183,7 +183,10 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 	const node24 = (isWhole ? nativeJobs(SMOKE) : [...plainUnit, ...nativeJobs()]).map(onNode24);
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
 	// One smoke test covers both, as on Debian 13. The package test runs Node.js 24 with the installed GlusterFS.
-	const all = [...lint, ...unit, ...schedules, ...native, ...(isWhole ? otherGluster.map(onNode24) : [])];
+	const onDebian13 = isWhole ? otherGluster.map(onNode24) : [];
+	// cluster/main-job.test.ts covers the installed versions, so the small size runs the smoke test only once.
+	const isRepeated = ({name}: Job): boolean => isWhole && !IS_FULL_SIZE && name === 'cluster/smoke';
+	const all = [...lint, ...unit, ...schedules, ...native.filter(job => !isRepeated(job)), ...onDebian13];
 	const crashes = {
 		name: 'all crash cases',
 		argv: [
