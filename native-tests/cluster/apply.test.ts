@@ -1,4 +1,4 @@
-/** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
+/** `hfs_config apply` on three nodes: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -19,7 +19,8 @@ import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const useCluster = sharedCluster(3, 3, PAUSABLE);
+const threeServers = sharedCluster(3, 3, PAUSABLE);
+const useCluster = bySize({small: sharedCluster(3, 1, PAUSABLE), full: threeServers});
 
 const applyRelease = async (host: Host, number: number): Promise<string> => {
 	const listing = await writeRelease(host, number);
@@ -90,8 +91,13 @@ nativeTest(
 		await writeRelease(h1, 4);
 		for (const [script, path] of [
 			['echo SAME >same', 'same'],
-			['touch kept/added', 'kept/added'],
-			['rm b', 'b'],
+			...bySize({
+				small: [],
+				full: [
+					['touch kept/added', 'kept/added'],
+					['rm b', 'b'],
+				] as const,
+			}),
 		] as const) {
 			const {resume} = await pauseCommit(h1, 'commit:staged');
 			await h2.shell(`cd ${RELEASE_TARGET}; ${script}`);
@@ -133,48 +139,7 @@ for i in $(seq 100); do
 	cat /run/reload; haproxy -D -f ${ROOT}/proxy/haproxy.cfg -p /run/haproxy.pid -st $(cat /run/haproxy.pid); echo $? >/run/reloaded
 done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
-const ROTATIONS = bySize({small: 3, full: 20});
-
-/**
- * Replaces an entry of the directory $1 while another mount looks it up, until lookups return wrong times (GLUSTER.md
- * G40). $2 is the command that creates the replacement.
- */
-const PROVOKE_WRONG_TIMES = `mkdir -p ${ROOT}/$1; cd ${ROOT}/$1; directory=$1
-for i in $(seq 60); do eval "$2"; mv new entry
-	mtime() { stat -c %.9Y --cached=$1 /run/hekafs/gen/*/$directory/entry; }
-	[ "$(mtime always)" = "$(mtime never)" ] || { echo "after $i renames"; break; }
-done`;
-const POLL_NAME = `import glob, os, sys
-path = glob.glob('/run/hekafs/gen/*')[0] + f'/{sys.argv[1]}/entry'
-for _ in range(200000): os.path.lexists(path)`;
-
-for (const [kind, create] of Object.entries({file: 'echo $i >new', symlink: 'ln -s $i new'}))
-	nativeTest(
-		NEEDS,
-		`a ${kind} that was replaced during a lookup has its own times, and causes no conflict`,
-		async t => {
-			const cluster = await useCluster(t);
-			const h1 = cluster.host(1);
-			const raced = `raced-${kind}`;
-			{
-				await using _poller = await cluster.host(2).spawn(['python3', '-c', POLL_NAME, raced]);
-				t.log(`wrong times: ${(await h1.shell(PROVOKE_WRONG_TIMES, [raced, create])) || 'never'}`);
-			}
-			const readMtime = async (root = ROOT): Promise<string> =>
-				h1.shell(`stat -c %.9Y --cached=never ${root}/${raced}/entry`);
-			const mtime = await readMtime('/run/hekafs/gen/*');
-			// A sole writer reads from the servers under a lease.
-			const leased = await h1.shell(
-				`cd ${ROOT}/${raced}; for i in $(seq 10); do echo >>other; stat -c %.9Y entry entry entry; done | sort -u`,
-			);
-			t.is(leased, mtime);
-			await waitFor(async () => (await listAnnouncements(h1)).length === 0, {what: 'no node writes'});
-			await readUntilMirrorServes(h1, readMtime);
-			t.is(await readMtime(), mtime, 'from the mirror');
-			await h1.shell(`mkdir /srv/${raced}; echo applied >/srv/${raced}/entry`);
-			await runHfsConfig(h1, 'apply', `/srv/${raced}`, raced, '--yes');
-		},
-	);
+const ROTATIONS = bySize({small: 1, full: 20});
 
 nativeTest(
 	[...NEEDS, 'haproxy'],
@@ -238,8 +203,49 @@ nativeTest(
 	},
 );
 
+/**
+ * Replaces an entry of the directory $1 while another mount looks it up, until lookups return wrong times (GLUSTER.md
+ * G40). $2 is the command that creates the replacement.
+ */
+const PROVOKE_WRONG_TIMES = `mkdir -p ${ROOT}/$1; cd ${ROOT}/$1; directory=$1
+for i in $(seq 60); do eval "$2"; mv new entry
+	mtime() { stat -c %.9Y --cached=$1 /run/hekafs/gen/*/$directory/entry; }
+	[ "$(mtime always)" = "$(mtime never)" ] || { echo "after $i renames"; break; }
+done`;
+const POLL_NAME = `import glob, os, sys
+path = glob.glob('/run/hekafs/gen/*')[0] + f'/{sys.argv[1]}/entry'
+for _ in range(200000): os.path.lexists(path)`;
+
+for (const [kind, create] of Object.entries({file: 'echo $i >new', symlink: 'ln -s $i new'}))
+	nativeTest(
+		NEEDS,
+		`a ${kind} that was replaced during a lookup has its own times, and causes no conflict`,
+		async t => {
+			const cluster = await threeServers(t);
+			const h1 = cluster.host(1);
+			const raced = `raced-${kind}`;
+			{
+				await using _poller = await cluster.host(2).spawn(['python3', '-c', POLL_NAME, raced]);
+				t.log(`wrong times: ${(await h1.shell(PROVOKE_WRONG_TIMES, [raced, create])) || 'never'}`);
+			}
+			const readMtime = async (root = ROOT): Promise<string> =>
+				h1.shell(`stat -c %.9Y --cached=never ${root}/${raced}/entry`);
+			const mtime = await readMtime('/run/hekafs/gen/*');
+			// A sole writer reads from the servers under a lease.
+			const leased = await h1.shell(
+				`cd ${ROOT}/${raced}; for i in $(seq 10); do echo >>other; stat -c %.9Y entry entry entry; done | sort -u`,
+			);
+			t.is(leased, mtime);
+			await waitFor(async () => (await listAnnouncements(h1)).length === 0, {what: 'no node writes'});
+			await readUntilMirrorServes(h1, readMtime);
+			t.is(await readMtime(), mtime, 'from the mirror');
+			await h1.shell(`mkdir /srv/${raced}; echo applied >/srv/${raced}/entry`);
+			await runHfsConfig(h1, 'apply', `/srv/${raced}`, raced, '--yes');
+		},
+	);
+
 nativeTest(NEEDS, 'a mirror shows no part of a commit, which needs two of three servers', async t => {
-	const cluster = await useCluster(t);
+	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const before = await applyRelease(h1, 7);
 	await waitFor(async () => !(await h3.exists('/var/lib/hekafs/copy.pending')), {

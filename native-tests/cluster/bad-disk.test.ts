@@ -23,6 +23,7 @@ import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type WriterReport} from '../support/clients/writer.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** h4 is not a server. */
@@ -151,10 +152,12 @@ nativeTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async
 	await waitUntilReconnected(t, cluster);
 });
 
-for (const [fault, inject] of [
-	['is read-only', makeDiskReadOnly],
+const FAILURES = [
 	['returns I/O errors', makeDiskFail],
-] as const)
+	['is read-only', makeDiskReadOnly],
+] as const;
+
+for (const [fault, inject] of bySize({small: FAILURES.slice(0, 1), full: [...FAILURES]}))
 	nativeTest(NEEDS, `a server whose disk ${fault} withdraws, and keeps working as a client`, async t => {
 		const cluster = await fourNodes(t);
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];

@@ -23,7 +23,7 @@ const NEEDS = [...LAB, 'gluster'] as const;
 const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
 const MANUAL_MOUNT = '/mnt/m';
 /** h3 is not a server, so the other nodes still get leases when it is gone. */
-const threeNodes = sharedCluster(3, 2);
+const threeNodes = sharedCluster(3, bySize({small: 1, full: 2}));
 
 interface Fixture {
 	readonly cluster: Cluster;
@@ -67,7 +67,7 @@ nativeTest(
 		const {
 			hosts: [h1],
 		} = await setUp(t, 'cheap', ': >f');
-		const rounds = 1000;
+		const rounds = bySize({small: 400, full: 1000});
 		const script = `import contextlib, os
 fd = os.open('${ROOT}/cheap/f', os.O_WRONLY)
 for _ in range(${rounds}):
@@ -171,7 +171,7 @@ nativeTest(
 
 // On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
 nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
-	const rounds = bySize({small: 4, full: 40});
+	const rounds = bySize({small: 2, full: 40});
 	/** Longer than a lease, and than the usual proof that the mirror is current. */
 	const pauseMs = 60;
 	const {hosts, agents} = await setUp(

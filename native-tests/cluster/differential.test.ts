@@ -3,7 +3,7 @@ import {runDifferentialTest} from '../support/clients/differential.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
-const CALLS = bySize({small: 600, full: 10_000});
+const CALLS = bySize({small: 300, full: 10_000});
 const OFFSETS_S = bySize({small: [3600], full: [3600, -3600]});
 
 for (const offsetS of OFFSETS_S)

@@ -6,6 +6,7 @@ import {repositoryPath, wrongClockSourcePath} from '../support/programs.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'gcc', 'attr'] as const;
 
@@ -99,7 +100,7 @@ const waitForLastRun = async (host: Host, line: string): Promise<void> => {
 };
 
 const WRONG_CLOCK = '/run/wrong-clock.so';
-const getCluster = sharedCluster(3, 3, {
+const getCluster = sharedCluster(3, bySize({small: 2, full: 3}), {
 	hostEnv: {h3: {LD_PRELOAD: WRONG_CLOCK}},
 	async beforeStart(host) {
 		if (host.name === 'h3')
@@ -165,10 +166,15 @@ const DEPLOYMENTS = [
 	// Without the path, git replaces the file twice, and a hook may rightly start in between.
 	'git --git-dir /run/new/.git checkout -f -- a.json',
 	'install /run/new/a.json .',
-	'install --backup /run/new/a.json .',
-	'tar -xf /run/new.tar',
-	'cp /run/new/a.json /run; mv /run/a.json .',
-	'cp --remove-destination /run/new/a.json .',
+	...bySize({
+		small: [],
+		full: [
+			'install --backup /run/new/a.json .',
+			'tar -xf /run/new.tar',
+			'cp /run/new/a.json /run; mv /run/a.json .',
+			'cp --remove-destination /run/new/a.json .',
+		],
+	}),
 	// A slow download leaves the new file empty for longer than hooks take to start.
 	'{ head -c 512 /run/new.tar; sleep 4; tail -c +513 /run/new.tar; } | tar -x -b 1',
 ];
@@ -203,11 +209,11 @@ nativeTest(
 			await h1.shell(`mkdir ${ROOT}/d/${marker}`);
 			for (const host of [h1, h2]) await waitForLastRun(host, `${line} ${marker}`);
 		};
-		const deploy = async (command: string): Promise<void> => {
+		const deploy = async (command: string, reader = h2): Promise<void> => {
 			const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
 			const {stdout, stderr} = await h1.exec(['sh', '-c', `cd ${ROOT}/d; ${command}; ${describe}`]);
 			t.is(stdout, '1\n12:34 640 99\nb', command);
-			t.is(await h2.shell(describe), stdout, command);
+			t.is(await reader.shell(describe), stdout, command);
 			// git ignores the result of close(2).
 			if (!command.startsWith('git')) t.regex(stderr, /Operation canceled/);
 		};
@@ -223,7 +229,7 @@ nativeTest(
 			);
 		const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
 		t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
-		await cluster.host(3).powerOff();
-		await deploy(DEPLOYMENTS[1]!);
+		await h2.powerOff();
+		await deploy(DEPLOYMENTS[1]!, cluster.host(3));
 	},
 );

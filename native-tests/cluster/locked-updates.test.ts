@@ -15,11 +15,11 @@ const IN_PLACE = 'n=$(cat counter); echo $((n + 1)) >counter';
 const REPLACED = 'n=$(cat counter); echo $((n + 1)) >.counter.$$ && mv .counter.$$ counter';
 /** Locking methods with their update command and number of rounds. Polling for a lock slows down its holder. */
 const METHODS = {
-	'flock, in place': {rounds: bySize({small: 4, full: 20}), change: `flock lock sh -c '${IN_PLACE}'`},
-	'flock, replaced': {rounds: bySize({small: 4, full: 20}), change: `flock lock sh -c '${REPLACED}'`},
+	'flock, in place': {rounds: bySize({small: 2, full: 20}), change: `flock lock sh -c '${IN_PLACE}'`},
+	'flock, replaced': {rounds: bySize({small: 2, full: 20}), change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
 		// Without sdfs (GLUSTER.md G8), an orphaned lock appeared once in several hundred rounds.
-		rounds: bySize({small: 4, full: 200}),
+		rounds: bySize({small: 2, full: 200}),
 		change: `until mkdir held 2>/dev/null; do sleep 0.1; done; sh -c '${IN_PLACE}' && rmdir held`,
 	},
 } as const;
@@ -33,7 +33,7 @@ const DOCUMENTED = {
 	'hekafs(7)': () => [`sh -c '${readManualCommands('hekafs.7', 'LOCKS').join('\n')}'`],
 };
 const UPDATES_TIMEOUT_MS = bySize({small: 240_000, full: 1_800_000});
-const DOCUMENTED_ROUNDS = bySize({small: 3, full: 10});
+const DOCUMENTED_ROUNDS = bySize({small: 2, full: 10});
 
 /** Reads a file, waits for /run/go, then reads it again under a lock through the same descriptor. */
 const READER_SCRIPT = `

@@ -14,6 +14,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const KINDS = ['fcntl', 'fcntl-range', 'fcntl-shared', 'flock', 'flock-shared'];
+const oneServer = sharedCluster(bySize({small: 3, full: 4}), 1);
 const twoServers = sharedCluster(3, 2);
 const threeServers = sharedCluster(3);
 /** Number of the current test's directory. */
@@ -102,7 +103,9 @@ const checkRollingRestart = async (
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const start = await createLockerFactory(t, h1);
 	const holder = await start(h1, 'hold');
-	const contenders = [await start(h2, 'rival'), await start(h3, 'rival')];
+	const contenders = await Promise.all(
+		bySize({small: [h3], full: [h2, h3]}).map(async host => start(host, 'rival')),
+	);
 	const waiting = [await start(h2, 'wait', 'flock'), await start(h3, 'wait', 'fcntl')];
 	for (const host of restarted) {
 		await restartBrick(host);
@@ -120,7 +123,7 @@ const checkRollingRestart = async (
 };
 
 nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await oneServer(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const start = await createLockerFactory(t, h1);
 	const holder = await start(h2, 'hold');
@@ -132,7 +135,7 @@ nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder',
 });
 
 nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
-	await using cluster = await Cluster.startServing(bySize({small: 3, full: 4}), 1);
+	const cluster = await oneServer(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const [lastToServe, client] = cluster.lab.hosts.slice(-2) as [Host, Host];
 	const start = await createLockerFactory(t, h1);
@@ -142,6 +145,7 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 		[h2, 'serve'],
 		...bySize({small: [], full: [[h3, 'serve'] as const]}),
 		[h2, 'retire'],
+		...bySize({small: [], full: [[h3, 'retire'] as const]}),
 	] as const) {
 		await runHfsConfig(host, command);
 		checkLocksUnchanged(t, `after ${command} on ${host.name}`, {
@@ -155,11 +159,12 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 		await waitForAllKinds(contender, 'a contender gets the locks of a dead holder');
 });
 
+// The last test on this shared cluster, because it leaves two servers.
 nativeTest(
 	NEEDS,
 	'a node that follows a server set change too late reports lost locks to the holder',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 1);
+		const cluster = await oneServer(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const start = await createLockerFactory(t, h1);
 		const holder = await start(h3, 'hold');

@@ -19,7 +19,7 @@ const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
 const IN_FLIGHT_MAX = 1;
 /** The kernel drops the connection after three seconds (GLUSTER.md G4). GlusterFS alone needs four to eight, or more. */
 const PARTITION_PAUSE_MAX_MS = 6000;
-const MOUNT_KILLS = bySize({small: 2, full: 10});
+const MOUNT_KILLS = bySize({small: 1, full: 10});
 
 /** Runs writers on `hosts` while `fault` is injected and undone, then waits for healthy nodes and identical bricks. */
 const runWritersDuring = async (

@@ -13,6 +13,7 @@ import {
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 /**
  * A write acknowledged this long before the loss of quorum must be in the mirror. Twice the guarantee, to allow for
@@ -20,7 +21,7 @@ import {waitFor} from '../support/wait-for.ts';
  */
 const LAG_MAX_MS = 2000;
 const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
-const FILES = ['a', 'b', 'c', 'd', 'e'];
+const FILES = bySize({small: ['a', 'b'], full: ['a', 'b', 'c', 'd', 'e']});
 
 /**
  * Overwrites a number until a write fails, logging each acknowledgement. It never truncates, since an empty file would

@@ -1,5 +1,5 @@
 /** Replacing each hekafsd of a cluster, by a reload or after a crash, is invisible to clients. */
-import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {KILL_TOLERANT_ENV} from '../support/clients/python.ts';
@@ -10,13 +10,38 @@ import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const ROUNDS = bySize({small: 1, full: 30});
-const threeServers = sharedCluster(3);
+const oneServer = sharedCluster(3, 1, {env: {HEKAFS_PAUSE_DIR: '/run/pause'}});
+const threeNodes = bySize({small: oneServer, full: sharedCluster(3)});
 
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'open files and locks survive a rolling reload of hekafsd',
+	async t =>
+		checkClientsSurvive(t, await threeNodes(t), ROUNDS, async host => {
+			await runHfsConfig(host, 'reload');
+			await waitForSentinel(host, 'healthy', true);
+		}),
+);
+
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'open files and locks survive a rolling kill -9 of hekafsd',
+	async t => {
+		const cluster = await threeNodes(t);
+		const replace = async (host: Host): Promise<void> => {
+			await killAndRestart(cluster, host);
+			await waitForSentinel(host, 'healthy', true);
+		};
+		await checkClientsSurvive(t, cluster, ROUNDS, replace, KILL_TOLERANT_ENV);
+	},
+);
+
+// Last, because it changes the server set of the shared cluster.
 nativeTest(
 	[...LAB, 'gluster'],
 	'open files and locks survive kill -9 of hekafsd during a server set change',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 1, {env: {HEKAFS_PAUSE_DIR: '/run/pause'}});
+		const cluster = await oneServer(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/d; echo one >${ROOT}/d/f`);
 		const holder = await h3.spawn(['python3', locksPath, 'hold', `${ROOT}/d`]);
@@ -44,28 +69,5 @@ nativeTest(
 			[user, holder, contender].map(program => program.output()),
 			['open\none\ntwo\n', 'held\n', 'tries\n'],
 		);
-	},
-);
-
-nativeTest(
-	[...LAB, 'gluster', 'inotify'],
-	'open files and locks survive a rolling reload of hekafsd',
-	async t =>
-		checkClientsSurvive(t, await threeServers(t), ROUNDS, async host => {
-			await runHfsConfig(host, 'reload');
-			await waitForSentinel(host, 'healthy', true);
-		}),
-);
-
-nativeTest(
-	[...LAB, 'gluster', 'inotify'],
-	'open files and locks survive a rolling kill -9 of hekafsd',
-	async t => {
-		const cluster = await threeServers(t);
-		const replace = async (host: Host): Promise<void> => {
-			await killAndRestart(cluster, host);
-			await waitForSentinel(host, 'healthy', true);
-		};
-		await checkClientsSurvive(t, cluster, ROUNDS, replace, KILL_TOLERANT_ENV);
 	},
 );

@@ -1,4 +1,4 @@
-/** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
+/** `restore --at` on three nodes, of which two have wrong clocks: an accident, random changes, and a crash. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
@@ -63,13 +63,13 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 				hosts[(round + turn) % 3]!,
 				CHANGE_RANDOMLY,
 				`${seed}-${round}-${turn}`,
-				bySize({small: '8', full: '12'}),
+				bySize({small: '5', full: '12'}),
 			);
 		await Promise.all(
 			hosts.map(async (host, i) =>
 				sh(
 					host,
-					`mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" ${bySize({small: 8, full: 15})}; ${CHANGE_RANDOMLY}`,
+					`mkdir -p "$1"/own${i}; set -- "$1"/own${i} "$2" ${bySize({small: 5, full: 15})}; ${CHANGE_RANDOMLY}`,
 					`${seed}-${round}-own${i}`,
 				),
 			),
@@ -89,7 +89,7 @@ nativeTest(
 	'restores the tree exactly after rm -rf, and at random moments of three writers',
 	async t => {
 		const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
-		await using cluster = await Cluster.startServing(3, 3, {hostEnv});
+		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 3}), {hostEnv});
 		const {hosts} = cluster.lab;
 		const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
 		t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
@@ -155,7 +155,7 @@ nativeTest(
 			what: 'h1 has only two clocks',
 		});
 		await change(0);
-		for (const shiftMs of [YEARS_MS, -YEARS_MS, 0]) {
+		for (const shiftMs of bySize({small: [YEARS_MS, 0], full: [YEARS_MS, -YEARS_MS, 0]})) {
 			await Promise.all([h1, h2].map(async host => setClock(host, shiftMs)));
 			await change(shiftMs);
 		}

@@ -34,7 +34,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 	mv: 'mv a c; mv c b',
 	sed: 'sed -i s/a/b/ a',
 	vim: "vim -u NONE -es '+s/a/changed/' +wq a || true",
-	git: 'git init -q .; git add a b; git -c user.name=x -c user.email=x@x commit -qm 1; echo z >a; git checkout -q a',
+	git: 'git init -q --template= .; git add a b; git -c user.name=x -c user.email=x@x commit -qm 1; echo z >a; git checkout -q a',
 	// inotifywait abandons a new directory if a file vanishes while it lists it, so these two exist already.
 	rsync: 'cp a b from; rsync -a from/ to/; echo longer >from/a; rsync -a from/ to/',
 	tar: 'tar cf /run/x.tar a b; rm a b; tar xf /run/x.tar',
@@ -57,7 +57,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify', 'rsync'],
 	'common commands raise the same events on other nodes as on a local filesystem',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 2);
+		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 2}));
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const prepare =
 			'for c in "$@"; do mkdir $c; echo a >$c/a; echo b >$c/b; done; mkdir remove/e rsync/from rsync/to';
@@ -127,7 +127,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for the final state after storms, write-back loops, a crash and a partition',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 2);
+		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 2}));
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${D}; echo a >${D}/a; echo b >${D}/b`);
 		await waitFor(async () => (await h2.exists(`${D}/b`)) && h3.exists(`${D}/b`), {

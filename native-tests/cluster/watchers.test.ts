@@ -6,9 +6,11 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/clients/fanotify.py', import.meta.url));
 const D = `${ROOT}/d`;
+const serverAndClient = sharedCluster(2, 1);
 const CHANGES = bySize({small: 6, full: 24});
 /** Prints a file's content on each write event. */
 const READER_SCRIPT = `inotifywait -m -q -e close_write,moved_to --format %f ${D} | while read f; do cat ${D}/$f; done`;
@@ -20,7 +22,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for remote changes once the content is readable',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 2);
+		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 2}));
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${D}; echo 0 >${D}/a; echo old >${D}/b`);
 		await waitFor(async () => h2.exists(`${D}/b`), {what: 'the files are seen'});
@@ -99,12 +101,12 @@ nativeTest(
 );
 
 nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point (I4)', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
+	await using opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
 	await opens.waitForOutput(/watching/);
-	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/f`, host.name);
-	for (const command of ['verify', 'heal', 'history f', 'backup /srv/b.tar', 'locks', 'remount'])
+	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/file`, host.name);
+	for (const command of ['verify', 'heal', 'history file', 'backup /srv/b.tar', 'locks', 'remount'])
 		await runHfsConfig(h1, ...command.split(' '));
 	// Events arrive in order, and this one shows that they carry the PID.
 	const pid = (await h1.shell(`: >${ROOT}/last; echo $$`)).trim();
@@ -116,7 +118,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events from a directory that another node has renamed',
 	async t => {
-		await using cluster = await Cluster.startServing(2, 1);
+		const cluster = await serverAndClient(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h1.shell(`mkdir -p ${D}/sub; mkfifo /run/go`);
 		await using writer = await h1.spawn([

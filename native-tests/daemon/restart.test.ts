@@ -14,7 +14,7 @@ import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const RELOADS = bySize({small: 2, full: 10});
-const KILLS = bySize({small: 3, full: 30});
+const KILLS = bySize({small: 2, full: 30});
 
 /**
  * Returns a command prefix that bind-mounts a directory in a private mount namespace, which sees no later mounts, as
@@ -218,7 +218,7 @@ nativeTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly afte
 	});
 });
 
-const MOMENTS = bySize({small: 3, full: 12});
+const MOMENTS = bySize({small: 2, full: 12});
 const MOMENT_MS = 780 / MOMENTS;
 
 nativeTest(['root', 'fuse'], 'clients survive kill -9 at any point of a reload or a takeover', async t => {

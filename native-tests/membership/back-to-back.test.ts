@@ -2,6 +2,7 @@
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
 
@@ -12,9 +13,7 @@ nativeTest(NEEDS, 'each command waits for the filesystem on a node that has just
 	const archive = '/srv/backup.tar.zst';
 	for (const args of [
 		['init'],
-		['verify'],
-		['heal'],
-		['remount'],
+		...bySize({small: [], full: [['verify'], ['heal'], ['remount']]}),
 		['backup', archive],
 		['restore', archive, '--yes'],
 		['serve'],

@@ -23,6 +23,7 @@ import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
+import {bySize} from '../support/size.ts';
 
 nativeTest(
 	[...LAB, 'gluster'],
@@ -84,21 +85,21 @@ nativeTest(
 );
 
 nativeTest([...LAB, 'gluster'], 'a server that was reset by force rejoins as its output advises', async t => {
-	await using cluster = await Cluster.startServing(3);
+	await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
 	const {hosts} = cluster.lab;
-	const [h1, , h3] = hosts as [Host, Host, Host];
+	const [h1, reset] = [cluster.host(1), hosts.at(-1)!];
 	await writeSampleTree(h1);
 	const tree = await listTree(h1);
 
-	const output = await runHfsConfig(h3, 'reset-identity', '--force', '--yes');
+	const output = await runHfsConfig(reset, 'reset-identity', '--force', '--yes');
 	const commands = [...output.matchAll(/`([^`]+ HOST[^`]*)`/g)].map(([, command]) => command!);
 	t.is(commands.length, 3, output);
 	// Without a terminal, gluster's question before a detach needs an answer.
-	for (const command of commands) await runAsAdmin(t, h1, `echo y | ${command.replace('HOST', 'h3')}`);
+	for (const command of commands) await runAsAdmin(t, h1, `echo y | ${command.replace('HOST', reset.name)}`);
 	await waitForPool(hosts);
-	await joinAll(h1, [h3]);
-	await runHfsConfig(h3, 'serve');
+	await joinAll(h1, [reset]);
+	await runHfsConfig(reset, 'serve');
 	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
-	t.is(await listTree(h3), tree);
-	t.is((await fetchStatus(h1)).set?.servers.length, 3);
+	t.is(await listTree(reset), tree);
+	t.is((await fetchStatus(h1)).set?.servers.length, hosts.length);
 });

@@ -6,7 +6,7 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {switchGlusterVersion, readGlusterVersion} from '../support/gluster/other-gluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runWriters} from '../support/clients/run-writers.ts';
-import {IS_FULL_SIZE} from '../support/size.ts';
+import {bySize, IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const BRICK_PORT = 24_100;
@@ -56,16 +56,20 @@ nativeTest(
 	'writers see no errors during a rolling GlusterFS version change with key rotations, removals and joins',
 	async t => {
 		const [identity, oldIdentity] = ['/var/lib/hekafs/node.pem', '/srv/old.pem'];
-		await using cluster = await Cluster.startServing(4, 3);
-		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		await checkWriters(t, [h3], async () => {
-			for (const host of [h2, h4]) await restartWithOtherGluster(cluster, host);
+		await using cluster = await Cluster.startServing(
+			bySize({small: 3, full: 4}),
+			bySize({small: 2, full: 3}),
+		);
+		const [h1, h2, ...others] = cluster.lab.hosts as [Host, Host, ...Host[]];
+		const client = others.at(-1)!;
+		await checkWriters(t, [h1], async () => {
+			for (const host of [h2, client]) await restartWithOtherGluster(cluster, host);
 		});
 		t.not(await readGlusterVersion(h1), await readGlusterVersion(h2));
 		const mixed = [h1, h2];
 		const bricks = (): number[] => mixed.map(host => host.processes('--process-name brick')[0]!.pid);
 		const bricksBefore = bricks();
-		await checkWriters(t, mixed, async () => {
+		await checkWriters(t, bySize({small: [h2], full: mixed}), async () => {
 			for (const host of mixed) {
 				await host.run(['cp', identity, oldIdentity]);
 				await runHfsConfig(host, 'rotate-key');
@@ -78,13 +82,13 @@ nativeTest(
 				}
 			}
 			// New connections: each version's client must accept the new certificate of each version's brick.
-			for (const host of [h3, h4]) {
+			for (const host of others) {
 				await runHfsConfig(host, 'remount');
 				await waitForSentinel(host, 'healthy', true);
 			}
 
-			// One node of each version: a client, then a server.
-			for (const removed of [h4, h3]) {
+			// A client, and at the full size a server with the other version.
+			for (const removed of others.toReversed()) {
 				for (const server of mixed) t.true(await isConnected(server, removed));
 				await runHfsConfig(h1, 'remove', removed.name);
 				await waitForSentinel(removed, 'healthy', false);
@@ -95,18 +99,18 @@ nativeTest(
 					});
 				}
 				t.not((await removed.exec(['touch', `${ROOT}/removed`])).exitCode, 0);
-				if (removed === h4) t.deepEqual(bricks(), bricksBefore);
+				if (removed === client) t.deepEqual(bricks(), bricksBefore);
 			}
 		});
-		await joinAll(h2, [h3, h4]);
+		await joinAll(h2, others);
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await cluster.waitForIdenticalBricks(mixed);
 
-		// The small run stops with half of the nodes changed.
+		// The small run stops before h1 has changed.
 		if (!IS_FULL_SIZE) return;
-		await checkWriters(t, [h4], async () => {
-			for (const host of [h3, h4]) await runHfsConfig(host, 'serve');
-			for (const host of [h1, h3]) await restartWithOtherGluster(cluster, host);
+		await checkWriters(t, [client], async () => {
+			for (const host of others) await runHfsConfig(host, 'serve');
+			for (const host of [h1, cluster.host(3)]) await restartWithOtherGluster(cluster, host);
 		});
 		await cluster.waitUntilHealed();
 	},

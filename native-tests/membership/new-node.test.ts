@@ -8,7 +8,7 @@ import {bySize} from '../support/size.ts';
 
 const FILL = `cd ${ROOT} && mkdir many && cd many && for n in $(seq ${bySize({small: 110, full: 150})}); do echo $n >$n; done
 chown 7:8 1; chmod 600 2; ln 3 linked; ln -s 4 symlink; mkdir empty; setfattr -n user.a -v b 5`;
-const WRITE = `n=0; while [ ! -e /run/stop ]; do n=$((n + 1)); echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/many/$((n % 50 + 100)); done`;
+const WRITE = `n=0; while [ ! -e /run/stop ]; do n=$((n + 1)); echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/many/$((n % 50 + 100)); sleep ${bySize({small: 0.2, full: 0})}; done`;
 
 const describeTree = async (host: Host): Promise<string> =>
 	host.shell(

@@ -7,6 +7,7 @@ import {bySize} from '../support/size.ts';
 /** `WRITE` uses two ranges of this many files. All three together exceed the number above which a brick is copied. */
 const RANGE = bySize({small: 40, full: 350});
 
+const SERVERS = bySize({small: 1, full: 2});
 const FILL = `cd ${ROOT} && mkdir -p many/d/e && cd many && for n in $(seq ${3 * RANGE}); do echo $n >d/$n; done
 chown 7:8 d/1; chmod 4750 d/2; ln d/3 linked; ln -s /etc symlink; mkfifo fifo; setfattr -n user.a -v b d/4 d/e
 head -c 3000000 /dev/urandom >large`;
@@ -16,14 +17,14 @@ const WRITE = `set -e; cd ${ROOT}/many; n=0
 while [ ! -e /run/stop ]; do
 	n=$((n + 1)); f=$((n % ${RANGE} + ${RANGE}))
 	echo >d/$f; echo $n >new; mv new d/$((f + ${RANGE})); mkdir d/e/$n; echo $n >d/e/$n/f; rm -rf d/e/$((n - 3))
-	mv d/e moved; mv moved d/e; echo $n >>log
+	mv d/e moved; mv moved d/e; echo $n >>log; sleep ${bySize({small: 1, full: 0})}
 done
 seq $n | cmp - log`;
 
 /** The joining node reads and writes correctly throughout. */
 const USE = `set -e; cd ${ROOT}; n=0
 while [ ! -e /run/stop ]; do
-	n=$((n + 1)); [ "$(cat many/d/?)" = "$(seq 9)" ]; echo $n >mine; [ $(cat mine) = $n ]; sleep 0.5
+	n=$((n + 1)); [ "$(cat many/d/?)" = "$(seq 9)" ]; echo $n >mine; [ $(cat mine) = $n ]; sleep ${bySize({small: 2, full: 0.5})}
 done`;
 
 const describeTree = async (host: Host): Promise<string> =>
@@ -41,34 +42,34 @@ const wasMarked = async (host: Host): Promise<boolean> =>
 	(await host.exec(['test', '-e', '/var/log/hekafs/mark.log'])).exitCode === 0;
 
 nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is synchronous', async t => {
-	await using cluster = await Cluster.startServing(3, 2, {
+	await using cluster = await Cluster.startServing(SERVERS + 1, SERVERS, {
 		env: {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'},
 	});
-	const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
+	const [h1, writer, joining] = [cluster.host(1), cluster.host(SERVERS), cluster.host(SERVERS + 1)];
 	await h1.shell(FILL, [], {timeoutMs: 600_000});
 	const writing = Promise.all([
-		h2.shell(WRITE, [], {timeoutMs: 600_000}),
-		h3.shell(USE, [], {timeoutMs: 600_000}),
+		writer.shell(WRITE, [], {timeoutMs: 600_000}),
+		joining.shell(USE, [], {timeoutMs: 600_000}),
 	]);
-	const log = await join(cluster, h3);
-	for (const host of [h2, h3]) await host.writeFile('/run/stop', '');
+	const log = await join(cluster, joining);
+	for (const host of [writer, joining]) await host.writeFile('/run/stop', '');
 	await writing;
 	t.log(log.split('\n').filter(line => line.includes('the brick of')));
-	t.false(await wasMarked(h3));
+	t.false(await wasMarked(joining));
 	await cluster.waitUntilHealed();
 	t.notRegex(await runHfsConfig(h1, 'scrub'), /repaired/);
 	t.is(
-		await h3.shell(
+		await joining.shell(
 			`cd /var/lib/hekafs/bricks && find . -mindepth 1 \\( -type f -o -type d \\) -exec lsattr -d {} + | grep -v '^..S' || true`,
 		),
 		'',
 	);
 
 	const expected = await describeTree(h1);
-	for (const server of [h1, h2]) await runHfsConfig(server, 'retire');
-	await runHfsConfig(h3, 'remount');
-	t.is(await describeTree(h3), expected);
-	await h3.shell(`cd ${ROOT}/many && rm -r d linked && mkdir d && echo new >d/1`);
+	for (const server of cluster.lab.hosts.slice(0, SERVERS)) await runHfsConfig(server, 'retire');
+	await runHfsConfig(joining, 'remount');
+	t.is(await describeTree(joining), expected);
+	await joining.shell(`cd ${ROOT}/many && rm -r d linked && mkdir d && echo new >d/1`);
 });
 
 nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {

@@ -21,6 +21,7 @@ import {runConfirmed} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const serverAndClient = sharedCluster(2, 1);
@@ -88,7 +89,7 @@ nativeTest(
 		await diagnoseAndJoin(/has not joined/);
 		await runHfsConfig(h1, 'remove', 'h2');
 		await diagnoseAndJoin(/was removed/);
-		for (const file of ['keyring.json', 'node.pem']) {
+		for (const file of bySize({small: ['keyring.json'], full: ['keyring.json', 'node.pem']})) {
 			await stopHekafsd(cluster.daemon(h2));
 			await h2.run(['rm', `/var/lib/hekafs/${file}`]);
 			await cluster.start(h2);

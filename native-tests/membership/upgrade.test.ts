@@ -15,6 +15,7 @@ import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 /** Runs a line of shell with the host's installed commands. @returns Standard output and standard error. */
 const sh = async (host: Host, line: string): Promise<string> =>
@@ -57,7 +58,7 @@ const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]):
 	await waitFor(async () => (await readPid(host, 'brick')) !== brick, {
 		what: `the brick of ${host.name} has restarted`,
 	});
-	await waitForProgress(hosts.slice(0, 1));
+	await waitForProgress(hosts.slice(-1));
 	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
 };
 
@@ -78,7 +79,7 @@ const withReadChecks = async (
 	await using one = new Agent(hosts[0].namespaces.enter, ROOT);
 	await using other = new Agent(hosts[1].namespaces.enter, ROOT);
 	const running = action().then(() => false);
-	for (let turn = 0; await Promise.race([running, delay(500, true)]); turn++) {
+	for (let turn = 0; await Promise.race([running, delay(bySize({small: 1500, full: 500}), true)]); turn++) {
 		const [writer, reader] = turn % 2 === 0 ? [one, other] : [other, one];
 		await reader.run('read', 'turns/file');
 		await writer.run('write', 'turns/file', String(turn));
@@ -109,9 +110,9 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await holder.run('flock', 'held');
 	await holder.run('pwrite', 'held', 0, 'before ');
 
-	// The first and the last node to be upgraded, so that both versions write throughout.
+	// Both versions write throughout: h1 is upgraded first, and h3 last. The read checks write on both, too.
 	const underWriters = async (action: () => Promise<void>): Promise<void> => {
-		const reports = await runWriters([h1, h3], async throttle => {
+		const reports = await runWriters(bySize({small: [h3], full: [h1, h3]}), async throttle => {
 			await throttle();
 			await action();
 		});

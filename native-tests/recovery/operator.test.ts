@@ -16,8 +16,9 @@ nativeTest(
 	NEEDS,
 	'serve shows progress, status names the tie-breaker, and recovering without it needs a typed confirmation',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 1);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}), 1);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		const clients = cluster.lab.hosts.slice(2);
 		await h1.shell(
 			`mkdir ${ROOT}/many && cd ${ROOT}/many && for i in $(seq ${bySize({small: 20, full: 100})}); do echo $i > $i; done`,
 			[],
@@ -50,7 +51,7 @@ nativeTest(
 
 		await firstHost.powerOff();
 		await waitForSentinel(otherHost, 'writable', false);
-		for (const host of [otherHost, h3]) await waitForReasonLine(host, 'no-quorum');
+		for (const host of [otherHost, ...clients]) await waitForReasonLine(host, 'no-quorum');
 		const finding = (await runDoctor(otherHost)).findings.find(({code}) => code === 'no-quorum');
 		t.regex(JSON.stringify(finding), /writes are refused/);
 		t.is(finding?.remedy.command, 'hfs_config recover');
@@ -67,7 +68,7 @@ nativeTest(
 		const done = await otherHost.exec(['sh', '-c', recover], {input: 'recover\n'});
 		t.is(done.exitCode, 0, done.stdout);
 		await waitForSentinel(otherHost, 'healthy', true);
-		await waitForSentinel(h3, 'writable', true);
+		for (const host of clients) await waitForSentinel(host, 'writable', true);
 		await otherHost.writeFile(`${ROOT}/many/101`, 'after\n');
 
 		// The server returns and learns that it was retired.

@@ -3,13 +3,15 @@
  * (GLUSTER.md G13, G16).
  */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const threeServers = sharedCluster(3, 3, {beforeStart: mountExt4Disk});
 /** Long enough for GlusterFS to try and fail to heal the server. */
 const FULL_MS = 12_000;
 
@@ -17,7 +19,7 @@ nativeTest(
 	NEEDS,
 	"writes continue while one server's disk is full, and it heals once there is space",
 	async t => {
-		await using cluster = await Cluster.startServing(3, 3, {beforeStart: mountExt4Disk});
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
 		await fillDisk(h3);
@@ -49,9 +51,9 @@ nativeTest(
 const countFiles = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
 
 nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
-	await using cluster = await Cluster.startServing(3, 3, {beforeStart: mountExt4Disk});
+	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
+	await h1.shell(`rm -rf ${ROOT}/d && mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
 	await cluster.waitUntilHealed();
 	await h3.partition();
 	await waitForSentinel(h1, 'degraded', true);

@@ -9,6 +9,7 @@ import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {waitForMirrored, listQuarantined, runScrub, inBrick} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const getCluster = sharedCluster(3, 3);
@@ -80,7 +81,7 @@ nativeTest(
 		await h2.shell(`shred -u ${ROOT}/vault/a && rm -r ${ROOT}/vault && mkdir -p /var/lib/hekafs/retired/old`);
 
 		const writer = h2.shell(
-			`for i in $(seq 1000); do echo $i >${ROOT}/status; test -e /run/stop && break; sleep 0.1; done; echo $i`,
+			`for i in $(seq 1000); do echo $i >${ROOT}/status; test -e /run/stop && break; sleep ${bySize({small: 0.5, full: 0.1})}; done; echo $i`,
 			[],
 			{timeoutMs: 180_000},
 		);

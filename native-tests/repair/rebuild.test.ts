@@ -14,38 +14,37 @@ nativeTest(
 	NEEDS,
 	'a node with a lost brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
-		await using cluster = await Cluster.startServing(3);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
+		const [h1, h2, last] = [cluster.host(1), cluster.host(2), cluster.lab.hosts.at(-1)!];
 		await h1.shell(
 			`mkdir ${ROOT}/d && for i in $(seq ${bySize({small: 10, full: 50})}); do echo $i > ${ROOT}/d/$i; done`,
 		);
 
-		cluster.daemon(h3).signal('SIGTERM');
-		await cluster.daemon(h3).exited;
-		await h3.shell(`rm -rf ${BRICKS}/*`);
-		await cluster.start(h3);
-		await waitForSentinel(h3, 'writable', true);
-		t.is(await h3.readFile(`${ROOT}/d/7`), '7\n');
-		await h3.writeFile(`${ROOT}/d/7`, 'seven\n');
-		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('its brick is lost'), {
-			what: 'h3 reports the lost brick',
+		cluster.daemon(last).signal('SIGTERM');
+		await cluster.daemon(last).exited;
+		await last.shell(`rm -rf ${BRICKS}/*`);
+		await cluster.start(last);
+		await waitForSentinel(last, 'writable', true);
+		t.is(await last.readFile(`${ROOT}/d/7`), '7\n');
+		await last.writeFile(`${ROOT}/d/7`, 'seven\n');
+		await waitFor(async () => (await last.readFile(`${ROOT}/.hekafs/reason`)).includes('its brick is lost'), {
+			what: 'the node reports the lost brick',
 		});
 		await runDocumentSection(
 			t,
-			await createAdmin(h3),
+			await createAdmin(last),
 			'docs/guides/TROUBLESHOOTING.md',
 			'A lost or damaged brick',
 		);
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		await cluster.waitForIdenticalBricks([h1, h2, h3]);
+		await cluster.waitUntilHealed();
 
 		// A frozen brick still has a process, so it must be detected as unresponsive.
-		const [frozen] = h3.processes('glusterfsd');
-		h3.stop(frozen!.pid);
-		await waitForSentinel(h3, 'healthy', false);
-		await waitForSentinel(h3, 'healthy', true);
+		const [frozen] = last.processes('glusterfsd');
+		last.stop(frozen!.pid);
+		await waitForSentinel(last, 'healthy', false);
+		await waitForSentinel(last, 'healthy', true);
 		t.false(
-			h3.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
+			last.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
 			'the frozen brick was replaced',
 		);
 
@@ -53,22 +52,20 @@ nativeTest(
 		if (!IS_FULL_SIZE) return;
 
 		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises. The key is new.
-		await stopHekafsd(cluster.daemon(h3));
-		await h3.shell('rm -rf /var/lib/hekafs/*');
-		await cluster.start(h3);
-		await joinAll(h1, [h3]);
-		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('serve --rebuild'), {
-			what: 'h3 suggests serve --rebuild',
+		await stopHekafsd(cluster.daemon(last));
+		await last.shell('rm -rf /var/lib/hekafs/*');
+		await cluster.start(last);
+		await joinAll(h1, [last]);
+		await waitFor(async () => (await last.readFile(`${ROOT}/.hekafs/reason`)).includes('serve --rebuild'), {
+			what: 'the node suggests serve --rebuild',
 		});
-		await runHfsConfig(h3, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		await cluster.waitForIdenticalBricks([h1, h2, h3]);
+		await runHfsConfig(last, 'serve', '--rebuild');
+		await cluster.waitUntilHealed();
 
 		// GlusterFS does not detect direct changes to a brick that preserve the file's length.
 		await h2.shell(`cd ${BRICKS}/*/d && rm 1 2 3 && printf 'XX\\n' > 44`);
 		await runHfsConfig(h2, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		await cluster.waitForIdenticalBricks([h1, h2, h3]);
+		await cluster.waitUntilHealed();
 		t.is(await h2.shell(`cat ${ROOT}/d/1 ${ROOT}/d/44 ${ROOT}/d/7`), '1\n44\nseven\n');
 		t.is(
 			(await h2.shell('ls /var/lib/hekafs/retired')).trim().split('\n').length,
@@ -79,8 +76,7 @@ nativeTest(
 		// Deletes the whole directory of a running brick.
 		await h1.shell(`rm -rf ${BRICKS}/*`);
 		await runHfsConfig(h1, 'serve', '--rebuild');
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		await cluster.waitForIdenticalBricks([h1, h2, h3]);
+		await cluster.waitUntilHealed();
 		t.is(await h1.readFile(`${ROOT}/d/7`), 'seven\n');
 	},
 );

@@ -3,6 +3,7 @@ import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../supp
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const STATE = '/var/lib/hekafs';
@@ -19,8 +20,7 @@ const restoreSnapshot = async (host: Host): Promise<unknown> =>
 /** Returns a server's rollback stamp as another node has recorded it. */
 const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number> => {
 	const {node} = await fetchStatus(server);
-	const {stdout} = await observer.hfs(['status', '--json']);
-	const {clocks} = JSON.parse(stdout) as {clocks?: ReadonlyArray<{server: string; at: number}>};
+	const {clocks} = await fetchStatus(observer);
 	return clocks?.find(clock => clock.server === node.uuid)?.at ?? 0;
 };
 
@@ -28,9 +28,9 @@ nativeTest(
 	NEEDS,
 	'a rolled-back server is rebuilt without resurrecting files, and a rollback of all servers is accepted',
 	async t => {
-		await using cluster = await Cluster.startServing(3);
-		const hosts = [1, 2, 3].map(number => cluster.host(number));
-		const [h1, h2, h3] = hosts as [Host, Host, Host];
+		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
+		const {hosts} = cluster.lab;
+		const [h1, h2] = hosts as [Host, Host];
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 20); do echo old > $i; done`);
 		await cluster.waitForIdenticalBricks(hosts);
 		for (const host of hosts) await stop(cluster, host);
@@ -38,34 +38,34 @@ nativeTest(
 		await Promise.all(hosts.map(async host => cluster.start(host)));
 		await cluster.waitUntilHealed();
 
-		const before = await fetchRollbackStamp(h3, h1);
+		const before = await fetchRollbackStamp(h2, h1);
 		await h1.shell(`cd ${ROOT}/d && rm 1 2 3 && echo new > 4 && mkdir ../later && echo new > ../later/5`);
-		await waitFor(async () => (await fetchRollbackStamp(h3, h1)) > before, {
+		await waitFor(async () => (await fetchRollbackStamp(h2, h1)) > before, {
 			intervalMs: 500,
-			what: 'the others know that the brick of h3 has changed',
+			what: 'the others know that the brick of h2 has changed',
 		});
-		await stop(cluster, h3);
-		await restoreSnapshot(h3);
-		await cluster.start(h3);
-		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h3)), {
-			what: 'h3 logs the rollback',
+		await stop(cluster, h2);
+		await restoreSnapshot(h2);
+		await cluster.start(h2);
+		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
+			what: 'h2 logs the rollback',
 		});
 		// If the first mount takes longer than START_GRACE_MS, reads come from the mirror, which was restored too.
-		await waitForSentinel(h3, 'writable', true);
-		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
-		await waitFor(async () => (await fetchStatus(h1)).set?.epoch === 5, {
+		await waitForSentinel(h2, 'writable', true);
+		t.is(await h2.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
+		await waitFor(async () => (await fetchStatus(h1)).set?.epoch === hosts.length + 2, {
 			intervalMs: 500,
-			what: 'h3 has left and joined again',
+			what: 'h2 has left and joined again',
 		});
 		await cluster.waitUntilHealed();
-		t.is(await h2.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '17\nnew\nnew\n');
+		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '17\nnew\nnew\n');
 
 		for (const host of hosts) await stop(cluster, host);
 		await Promise.all(hosts.map(restoreSnapshot));
 		await Promise.all(hosts.map(async host => cluster.start(host)));
 		await cluster.waitUntilHealed();
-		t.is(await h2.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '20\nold\n');
-		t.is((await fetchStatus(h1)).set?.epoch, 3);
+		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '20\nold\n');
+		t.is((await fetchStatus(h1)).set?.epoch, hosts.length);
 		await runHfsConfig(h1, 'verify');
 	},
 );

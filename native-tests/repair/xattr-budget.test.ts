@@ -20,9 +20,10 @@ import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'attr'] as const;
+const SERVERS = bySize({small: 2, full: 3});
 const onExt4 = sharedCluster(3, 3, {beforeStart: mountExt4Disk});
-const onXfsAndExt4 = sharedCluster(3, 3, {
-	beforeStart: async host => mountDisk(host, host.name === 'h3' ? 'ext4' : 'xfs'),
+const onXfsAndExt4 = sharedCluster(SERVERS, SERVERS, {
+	beforeStart: async host => mountDisk(host, host.index === SERVERS ? 'ext4' : 'xfs'),
 });
 
 const PRELUDE = `import errno, os, sys, uuid
@@ -121,12 +122,12 @@ nativeTest([...NEEDS, 'xfs'], 'the limit is the same on ext4 and XFS, also when 
 			host,
 			`for i in range(1, ${rounds} + 1):
     os.mkdir(f'ready/{i}-${host.name}')
-    while len(os.listdir('ready')) < 3 * i: pass
+    while len(os.listdir('ready')) < ${SERVERS} * i: pass
     print(attempt(os.setxattr, f'race/{i}', 'user.${host.name}', b'x' * 1200))`,
 		);
 	const results = await Promise.all(hosts.map(race));
 	for (let i = 0; i < rounds; i++)
-		t.deepEqual(results.map(each => each[i]!).sort(), ['ENOSPC', 'ENOSPC', 'ok']);
+		t.deepEqual(results.map(each => each[i]!).sort(), [...hosts.slice(1).map(() => 'ENOSPC'), 'ok']);
 	const script = `for size in ${LARGEST}, ${LARGEST + 1}, 10240: print(attempt(os.setxattr, 'f', 'user.a', b'x' * size))`;
 	for (const host of hosts) {
 		t.deepEqual(await runPython(host, script), ['ok', 'ENOSPC', 'ENOSPC']);
@@ -147,7 +148,7 @@ nativeTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and 
 	t.regex(await runHfsConfig(h1, 'plan'), /\/stuck is not being healed/);
 	const findings = (await runDoctor(h1)).findings.filter(({code}) => code.startsWith('heal'));
 	t.like(findings, [{code: 'heal-stalled', remedy: {command: 'hfs_config plan'}}, undefined]);
-	await inTree(cluster.host(3), 'setfattr -x user.big stuck');
+	await inTree(cluster.host(SERVERS), 'setfattr -x user.big stuck');
 	await cluster.waitUntilHealed();
 });
 

@@ -8,8 +8,9 @@ import {asNobody} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {bySize} from '../support/size.ts';
 
-const threeServers = sharedCluster(3);
+const getCluster = sharedCluster(bySize({small: 2, full: 3}));
 
 /** A web server that takes the name of the process it displaces. Arguments: port, name. */
 const OCCUPY = `process.title = process.argv[2];
@@ -26,30 +27,30 @@ for (const [port, name, reason] of [
 		[...LAB, 'gluster'],
 		`mounts while a user holds port ${port}, names the process, and recovers`,
 		async t => {
-			const cluster = await threeServers(t);
-			const [h1, h3] = [cluster.host(1), cluster.host(3)];
-			await stopHekafsd(cluster.daemon(h3));
-			await using occupant = await h3.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);
+			const cluster = await getCluster(t);
+			const [h1, h2] = [cluster.host(1), cluster.host(2)];
+			await stopHekafsd(cluster.daemon(h2));
+			await using occupant = await h2.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);
 			await occupant.waitForOutput(/listening/);
 			const named = `${port} is in use by ${name} (process ${occupant.pid}, uid 65534)`;
-			t.true((await findPortFinding(h3))?.text.includes(named), 'doctor names it while hekafsd is down');
+			t.true((await findPortFinding(h2))?.text.includes(named), 'doctor names it while hekafsd is down');
 
-			await cluster.start(h3);
-			await waitForSentinel(h3, 'writable', true);
-			await h3.writeFile(`${ROOT}/file`, 'by h3\n');
-			t.is(await h1.readFile(`${ROOT}/file`), 'by h3\n');
+			await cluster.start(h2);
+			await waitForSentinel(h2, 'writable', true);
+			await h2.writeFile(`${ROOT}/file`, 'by h2\n');
+			t.is(await h1.readFile(`${ROOT}/file`), 'by h2\n');
 			await waitFor(
 				async () =>
-					(await h3.readFile(`${SENTINELS}/reason`))
+					(await h2.readFile(`${SENTINELS}/reason`))
 						.split('\n')
 						.some(line => line.startsWith(`${reason}\t`) && line.includes(named)),
 				{what: `the reason ${reason} names the process`},
 			);
 
-			const [local, remote] = await Promise.all([runDoctor(h3), runDoctor(h1)]);
+			const [local, remote] = await Promise.all([runDoctor(h2), runDoctor(h1)]);
 			for (const [{findings}, on] of [
 				[local, null],
-				[remote, 'h3'],
+				[remote, 'h2'],
 			] as const)
 				t.deepEqual(
 					findings.map(({code, remedy}) => [code, remedy.on]),
@@ -58,8 +59,8 @@ for (const [port, name, reason] of [
 				);
 			t.true(local.findings[0]!.text.includes(named));
 
-			await h3.shell(local.findings[0]!.remedy.command!);
+			await h2.shell(local.findings[0]!.remedy.command!);
 			await cluster.waitUntilHealed();
-			t.is(await findPortFinding(h3), undefined);
+			t.is(await findPortFinding(h2), undefined);
 		},
 	);

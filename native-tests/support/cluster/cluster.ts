@@ -34,6 +34,7 @@ export interface Status {
 		readonly files: number;
 		readonly quiet: boolean;
 	} | null;
+	readonly clocks?: ReadonlyArray<{readonly server: string; readonly at: number}> | undefined;
 	readonly heals: {readonly pending: number; readonly splitBrain: number} | null;
 	readonly gate: {readonly state: string; readonly generation: number};
 	readonly reasons: ReadonlyArray<{readonly code: string; readonly text: string; readonly remedy: string}>;

@@ -11,7 +11,7 @@ let runCount = 0;
 /**
  * Asserts that replacing hekafsd is invisible to clients: no operation fails, no line is lost or duplicated, and no
  * lock is released.
- * @param cluster A cluster of three servers. No client is left running on it.
+ * @param cluster A cluster of three nodes. No client is left running on it.
  * @param replace Replaces the hekafsd of a host and waits until the new one serves.
  * @param env Environment of the clients.
  */

@@ -14,16 +14,16 @@ export interface ClusterDirectory extends OverlayShell {
 	readonly directory: string;
 }
 
-const threeServers = sharedCluster(3);
-/** Calls from one node take the same paths with two replicas, for two thirds of the CPU time. */
-const replicated = bySize({small: sharedCluster(2), full: threeServers});
+const replicated = sharedCluster(bySize({small: 2, full: 3}));
+/** A single server has the same translators, including AFR, and needs half of the CPU time. */
+const forOneNode = bySize({small: sharedCluster(1), full: replicated});
 let directories = 0;
 
-/** Registers a test on a cluster that the tests of a file share, by default three servers. */
+/** Registers a test on a cluster that the tests of a file share, by default with replication. */
 export const testOverGluster = (
 	title: string,
 	body: (t: ExecutionContext, target: ClusterDirectory) => Promise<void>,
-	getCluster = threeServers,
+	getCluster = replicated,
 ): void => {
 	nativeTest([...LAB, 'gluster'], `GlusterFS: ${title}`, async t => {
 		const cluster = await getCluster(t);
@@ -49,5 +49,5 @@ export const testOverEachBacking = (
 	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
 		withOverlay(t, async overlay => body(t, overlay, 'local')),
 	);
-	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), replicated);
+	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), forOneNode);
 };
