@@ -315,7 +315,8 @@ nativeTest(
 	NEEDS,
 	'rescan shows a change through a manual mount at once, and opens no unchanged directory',
 	async t => {
-		const directories = bySize({small: 100, full: 200});
+		// A smaller tree is scanned through the mount (LISTED_MIN_ENTRIES in src/store/mirror/follower.ts).
+		const directories = 200;
 		const {hosts, agents} = await setUp(t, 'manual', `printf old >f; mkdir $(seq ${directories})`);
 		const [h1, h2, h3] = hosts;
 		const [a1, , a3] = agents;
