@@ -163,11 +163,14 @@ nativeTest(
 
 			// The creating calls find their names free and wait at the write gate. Meanwhile another node creates the files.
 			await overlay.send({do: 'switch'});
-			const {requests} = await overlay.stats();
+			const {absentReplies} = await overlay.stats();
 			client.child.kill('SIGUSR1');
-			await waitFor(async () => (await overlay.stats()).requests >= requests + 2 * CREATING_CALLS.length, {
-				what: 'the names are looked up',
-			});
+			await waitFor(
+				async () => (await overlay.stats()).absentReplies >= absentReplies + CREATING_CALLS.length,
+				{
+					what: 'the names are looked up',
+				},
+			);
 			await createFiles(overlay, CREATING_CALLS);
 
 			// From here on two servers are up, and only one of them has the files.

@@ -7,6 +7,7 @@
  */
 import {readdirSync} from 'node:fs';
 import {createInterface} from 'node:readline';
+import {RESULT_CLASS_NAMES} from '../../../src/fuse/stats.ts';
 import {type ReplayEvent} from '../../../src/overlay/inotify/events.ts';
 import {ReplayProcess} from '../../../src/overlay/inotify/child.ts';
 import {Gate, type GateState} from '../../../src/membership/gate.ts';
@@ -88,6 +89,9 @@ const execute = async (command: Command): Promise<unknown> => {
 				problems,
 				descriptors: readdirSync('/proc/self/fd').length,
 				inFlightMutations: gate.inFlight,
+				absentReplies: overlay
+					.opcodeStats()
+					.reduce((sum, {results}) => sum + results[RESULT_CLASS_NAMES.indexOf('absent')]!, 0),
 			};
 		case 'unmount':
 			await repeater?.stop();

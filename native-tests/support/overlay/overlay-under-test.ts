@@ -23,6 +23,8 @@ export interface OverlayStatsReply {
 	readonly inFlightMutations: number;
 	/** Number of FUSE requests read so far. */
 	readonly requests: number;
+	/** Number of replies so far which said that a name does not exist. */
+	readonly absentReplies: number;
 	readonly words: readonly string[];
 	readonly problems: readonly string[];
 }
