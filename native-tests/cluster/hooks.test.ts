@@ -166,10 +166,10 @@ const DEPLOYMENTS = [
 	// Without the path, git replaces the file twice, and a hook may rightly start in between.
 	'git --git-dir /run/new/.git checkout -f -- a.json',
 	'install /run/new/a.json .',
+	'install --backup /run/new/a.json .',
 	...bySize({
 		small: [],
 		full: [
-			'install --backup /run/new/a.json .',
 			'tar -xf /run/new.tar',
 			'cp /run/new/a.json /run; mv /run/a.json .',
 			'cp --remove-destination /run/new/a.json .',

@@ -1,4 +1,4 @@
-/** `restore --at` on three nodes, of which two have wrong clocks: an accident, random changes, and a crash. */
+/** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
@@ -89,7 +89,7 @@ nativeTest(
 	'restores the tree exactly after rm -rf, and at random moments of three writers',
 	async t => {
 		const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
-		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 3}), {hostEnv});
+		await using cluster = await Cluster.startServing(3, 3, {hostEnv});
 		const {hosts} = cluster.lab;
 		const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
 		t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');

@@ -1,4 +1,4 @@
-/** Interrupts `hfs_config apply` at each of its steps. The other nodes must complete or discard the change. */
+/** Interrupts `hfs_config apply` between its steps. The other nodes must complete or discard the change. */
 import {COMMIT_STEPS} from '../../src/system/util/pause-point.ts';
 import {waitForSentinel, runHfsConfig, fetchStatus} from '../support/cluster/cluster.ts';
 import {bootTogether} from '../support/cluster/recovery.ts';
@@ -20,9 +20,9 @@ const STEPS = [...COMMIT_STEPS.undecided, ...COMMIT_STEPS.decided];
 type CommitFault =
 	'kill' | 'power cut' | 'stall' | 'power cut of another server' | 'power cut of all servers';
 
-/** The small run interrupts a commit before its decision, and at two steps after it. */
+/** The small run interrupts a commit before its decision, and at three steps after it. */
 const SMALL: Record<CommitFault, typeof STEPS> = {
-	kill: ['placed-one'],
+	kill: ['placed-one', 'recorded'],
 	'power cut': [],
 	stall: ['compared'],
 	'power cut of another server': [],

@@ -152,7 +152,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
 		await cluster.host(1).writeFile(`${ROOT}/kept`, 'all the time\n');
-		if (IS_FULL_SIZE) await checkPartitionAt(t, cluster, 'before:decide');
+		await checkPartitionAt(t, cluster, 'before:decide');
 		await checkPartitionAt(t, cluster, 'before:writeRecord');
 	},
 );

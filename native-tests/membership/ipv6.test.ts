@@ -117,14 +117,12 @@ nativeTest(
 		t.like(await runDoctor(h1), {findings: [], result: 'healthy'});
 		t.is(await listListeners(h1), '0.0.0.0:24100 0.0.0.0:8080 ');
 
-		await Promise.all(
-			[h2, h3].map(async host => {
-				await host.shell(SET_INET6);
-				await stopHekafsd(cluster.daemon(host));
-				await cluster.start(host);
-			}),
-		);
-		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+		for (const host of [h2, h3]) {
+			await host.shell(SET_INET6);
+			await stopHekafsd(cluster.daemon(host));
+			await cluster.start(host);
+			for (const each of hosts) await waitForSentinel(each, 'healthy', true);
+		}
 		t.is(await listListeners(h2), '*:24100 *:8080 ');
 		await runHfsConfig(h3, 'serve');
 		await assertReplicates(t, h3, h1, 'mixed');

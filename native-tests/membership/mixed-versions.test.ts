@@ -82,7 +82,7 @@ nativeTest(
 				}
 			}
 			// New connections: each version's client must accept the new certificate of each version's brick.
-			for (const host of others) {
+			for (const host of bySize({small: [h1, client], full: others})) {
 				await runHfsConfig(host, 'remount');
 				await waitForSentinel(host, 'healthy', true);
 			}

@@ -110,7 +110,7 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await holder.run('flock', 'held');
 	await holder.run('pwrite', 'held', 0, 'before ');
 
-	// Both versions write throughout: h1 is upgraded first, and h3 last. The read checks write on both, too.
+	// h1 is upgraded first, and h3 last. The read checks write with both versions at every size.
 	const underWriters = async (action: () => Promise<void>): Promise<void> => {
 		const reports = await runWriters(bySize({small: [h3], full: [h1, h3]}), async throttle => {
 			await throttle();

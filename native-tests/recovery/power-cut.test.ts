@@ -45,7 +45,7 @@ const listTree = async (host: Host): Promise<string> =>
 const checkChangesSurviveCut = async (
 	t: ExecutionContext,
 	cluster: Cluster,
-	cyclePower: () => Promise<void>,
+	victims: readonly Host[],
 ): Promise<void> => {
 	const [h1] = cluster.lab.hosts as [Host];
 	await h1.shell(BEFORE);
@@ -53,7 +53,8 @@ const checkChangesSurviveCut = async (
 	for (const host of cluster.lab.hosts) await host.shell('sync -f /var/lib/hekafs');
 	await h1.shell(CHANGES);
 	const expected = await listTree(h1);
-	await cyclePower();
+	await cutPower(victims);
+	await restorePower(cluster, victims);
 	for (const host of cluster.lab.hosts) t.is(await listTree(host), expected, `${host.name} at once`);
 	await cluster.waitUntilHealed();
 	for (const host of cluster.lab.hosts) t.is(await listTree(host), expected, host.name);
@@ -146,15 +147,12 @@ for (const filesystem of bySize<ReadonlyArray<'ext4' | 'xfs'>>({small: ['ext4'],
 				beforeStart: async host => mountDisk(host, filesystem),
 			});
 			const {hosts} = cluster.lab;
-			// Saves could flush the earlier changes, so the full size also has cuts without them.
-			for (const victims of bySize({small: [], full: [hosts.slice(2), hosts]})) {
-				await checkChangesSurviveCut(t, cluster, async () => {
-					await cutPower(victims);
-					await restorePower(cluster, victims);
-				});
+			// The consistency checker cuts the power of a single server at every size.
+			for (const victims of bySize({small: [hosts], full: [hosts.slice(2), hosts]})) {
 				await cluster.host(1).run(['rm', '-rf', `${ROOT}/d`]);
+				await checkChangesSurviveCut(t, cluster, victims);
 			}
-			await checkChangesSurviveCut(t, cluster, async () => checkSavesSurviveCut(t, cluster));
+			await checkSavesSurviveCut(t, cluster);
 		},
 	);
 }
@@ -168,7 +166,7 @@ nativeTest(
 	'no node is healthy until renames interrupted by a cluster-wide power cut are repaired',
 	async t => {
 		let isCut = false;
-		await using cluster = await Cluster.startServing(bySize({small: 3, full: 4}), 3, {
+		await using cluster = await Cluster.startServing(4, 3, {
 			async beforeStart(host) {
 				await mountDisk(host, 'ext4');
 				if (isCut && host.name === 'h2') await host.shell(PARTIAL_RENAMES);

@@ -1,4 +1,4 @@
-/** Interrupts `hfs_config recover` at each of its steps, and runs it again. */
+/** Interrupts `hfs_config recover` between its steps, and runs it again. */
 import {RECOVERY_STEPS, type RecoveryStep} from '../../src/system/util/pause-point.ts';
 import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
 import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';

@@ -17,7 +17,9 @@ const manualOnly = sharedCluster(3, 3, {env: {HEKAFS_SCRUB_INTERVAL: '0'}});
 /** A rebuild consists of two scrubs, a repair and two changes of the server set. */
 const REBUILD_TIMEOUT_MS = 480_000;
 const SERVERS = bySize({small: 2, full: 3});
-const REPAIRED = /file has different contents; repairing h2 from h1/;
+const REPAIRED = new RegExp(
+	`file has different contents; repairing h2 from ${bySize({small: 'h1', full: 'h1, h3'})}`,
+);
 const SCRUBBED = /scrub: \d+ entries compared/;
 
 const waitUntilRepaired = async (host: Host): Promise<unknown> =>

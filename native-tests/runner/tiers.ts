@@ -183,10 +183,7 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 	const node24 = (isWhole ? nativeJobs(SMOKE) : [...plainUnit, ...nativeJobs()]).map(onNode24);
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
 	// One smoke test covers both, as on Debian 13. The package test runs Node.js 24 with the installed GlusterFS.
-	const onDebian13 = isWhole ? otherGluster.map(onNode24) : [];
-	// cluster/main-job.test.ts covers the installed versions, so the small size runs the smoke test only once.
-	const isRepeated = ({name}: Job): boolean => isWhole && !IS_FULL_SIZE && name === 'cluster/smoke';
-	const all = [...lint, ...unit, ...schedules, ...native.filter(job => !isRepeated(job)), ...onDebian13];
+	const all = [...lint, ...unit, ...schedules, ...native, ...(isWhole ? otherGluster.map(onNode24) : [])];
 	const crashes = {
 		name: 'all crash cases',
 		argv: [

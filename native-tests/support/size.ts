@@ -16,7 +16,7 @@ export const DEFAULT_TIMING = {HEKAFS_TIMING_PROFILE: '', ...AUTOMATIC_SCRUBS};
  * The environment that selects the timing of this run (src/system/util/timing-profile.ts). Most tests have several
  * recoveries per minute, so the small size omits the scrubs that would follow them.
  */
-export const TEST_TIMING = bySize({
+export const TEST_TIMING = bySize<Readonly<Record<string, string>>>({
 	small: {HEKAFS_TIMING_PROFILE: 'test', HEKAFS_SCRUB_INTERVAL: '0'},
-	full: DEFAULT_TIMING,
+	full: {HEKAFS_TIMING_PROFILE: ''},
 });

@@ -32,7 +32,7 @@ def rounds(least):
     while True:
         began = time.monotonic()
         yield
-        time.sleep(max(least, min(1.5, 5 * (time.monotonic() - began))))
+        time.sleep(max(least, min(0.5, 5 * (time.monotonic() - began))))
 
 
 def open_all(directory):

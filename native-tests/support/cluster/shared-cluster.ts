@@ -16,8 +16,8 @@ const destroyCurrent = async (): Promise<void> => {
 
 /**
  * Declares a shared cluster. Call it at the top level of a test file, and keep the tests that use it adjacent.
- * A test must leave the server set unchanged, all nodes connected and no client running. If it fails or leaves a node
- * powered off, the next test gets a new cluster.
+ * Each test but the last must leave the server set unchanged, all nodes connected and no client running. If it fails or
+ * leaves a node powered off, the next test gets a new cluster.
  * @param shape The arguments of `Cluster.startServing`.
  * @returns A function that returns the cluster once all its nodes are healthy.
  */
