@@ -437,6 +437,10 @@ nativeTest(
 				checkUntilMirrorServes(t, h2, a2, {f: text}),
 			]);
 		await checkSurvivors('old');
+		// The mirrors can serve this directory while others are still announced.
+		await waitFor(async () => (await listAnnouncements(h1)).length === 0, {
+			what: 'earlier writers have withdrawn',
+		});
 		const clients = h3.processes().filter(({argv}) => /(^|\/)glusterfs$/.test(argv[0] ?? ''));
 		// The journal records a write when its descriptor is closed.
 		await a3.run('open', 'f', 'f', 'rw');
