@@ -15,8 +15,8 @@ export interface ClusterDirectory extends OverlayShell {
 }
 
 const replicated = sharedCluster(bySize({small: 2, full: 3}));
-/** A single server has the same translators, including AFR, and needs half of the CPU time. */
-const forOneNode = bySize({small: sharedCluster(1), full: replicated});
+/** A single server has the same translators, including AFR, and needs less CPU time. */
+const singleClientCluster = bySize({small: sharedCluster(1), full: replicated});
 let directories = 0;
 
 /** Registers a test on a cluster that the tests of a file share, by default with replication. */
@@ -49,5 +49,5 @@ export const testOverEachBacking = (
 	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
 		withOverlay(t, async overlay => body(t, overlay, 'local')),
 	);
-	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), forOneNode);
+	testOverGluster(title, async (t, shell) => body(t, shell, 'GlusterFS'), singleClientCluster);
 };
