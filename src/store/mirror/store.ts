@@ -326,9 +326,10 @@ export class MirrorStore {
 		return this.#siblingPath(`${this.#prefix}${++this.#nameCounter}`);
 	}
 
+	/** A previous process may have ended before it persisted its counts, so they can be too low until a full scan. */
 	#count(files: number, bytes: number): void {
-		this.files += files;
-		this.bytes += bytes;
+		this.files = Math.max(0, this.files + files);
+		this.bytes = Math.max(0, this.bytes + bytes);
 	}
 
 	async #discard(path: BytePath): Promise<void> {

@@ -6,9 +6,11 @@ import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
 import {METADATA_XATTR, RECORD_XATTR} from '../../../../src/store/mirror/record.ts';
 import {MirrorStore, StagedEntry, readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';
+import {close} from '../../../../src/system/posix/files.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {getxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../../../src/system/posix/xattr.ts';
 import {S_IFLNK, getFileType} from '../../../../src/system/posix/statx.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 
 const flipBit = (path: string, name: typeof RECORD_XATTR): void => {
@@ -32,6 +34,16 @@ test('stores only directories and regular files, accessible to their owner alone
 		mirror.withFile('link', ({statx}) => getFileType(statx)),
 		S_IFLNK,
 	);
+});
+
+test('the counts do not become negative when uncounted files of a previous process are removed', async t => {
+	const mirror = new ScratchMirror(t);
+	mirror.write('d/f', 'content');
+	await mirror.scan();
+	const store = new MirrorStore(mirror.directory);
+	const root = await store.openInTree('');
+	await store.remove(root, '', assumeBytePath('d')).finally(() => close(root));
+	t.deepEqual([mirror.read('d/f'), store.files, store.bytes], ['ENOENT', 0, 0]);
 });
 
 test('a name never vanishes while a file and a directory replace each other', async t => {
