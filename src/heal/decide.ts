@@ -139,7 +139,10 @@ const decideFromView = (
 		({code}) => !(hasSplitBrainReason && code === 'split-brain'),
 	);
 	const untrusted = observed.hints.filter(({code}) => code === 'peer-untrusted');
-	const reasons = [...down, ...(down.length > 0 ? untrusted : heals), ...observed.problems];
+	// This node's own move may be why the other servers appear to be down, so its remedy comes first.
+	const ownMove = observed.problems.filter(({code}) => code === 'address-changed');
+	const otherProblems = observed.problems.filter(problem => !ownMove.includes(problem));
+	const reasons = [...ownMove, ...down, ...(down.length > 0 ? untrusted : heals), ...otherProblems];
 	const unhealed = down.length > 0 || healReasons(observed.heals).length > 0;
 	const full = mounted.servers.filter(({uuid}) => up.has(uuid) && observed.fullServers?.has(uuid) === true);
 	const withSpace = new Set([...up].filter(uuid => observed.fullServers?.has(uuid) !== true));

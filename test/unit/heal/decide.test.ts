@@ -198,6 +198,11 @@ test('names the new address of a server first, with and without quorum', t => {
 	t.notRegex(advise({movedServers}), /hfs_config recover/);
 });
 
+test("names this node's new address before the servers that it does not reach", t => {
+	const problems = [machineReasonFor.addressUnconfirmed('10.0.0.1', '10.1.0.1')];
+	t.deepEqual(codes({probe: probeWith([1, 3]), problems}), ['address-changed', 'server-down']);
+});
+
 test('names an untrusted peer only while a server is down', t => {
 	const hints = [reasonFor.peerUntrusted('h3', 'it does not use TLS')];
 	const codes = (up: readonly number[]) =>
