@@ -48,7 +48,9 @@ nativeTest(
 	},
 );
 
-const countFiles = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
+/** Runs a script in `d`, and returns the numbers that it prints. */
+const readNumbers = async (host: Host, script: string): Promise<number[]> =>
+	((await host.shell(`cd ${ROOT}/d && ${script}`)).match(/\d+/g) ?? []).map(Number);
 
 nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
 	const cluster = await threeServers(t);
@@ -58,9 +60,10 @@ nativeTest(NEEDS, 'removed files stay removed after a full disk while another se
 	await h3.partition();
 	await waitForSentinel(h1, 'degraded', true);
 	await fillDisk(h2);
-	// No quorum of bricks has space, so these fail, some on a brick that cannot record the failure.
-	await h1.exec(['sh', '-c', `cd ${ROOT}/d; for i in $(seq 10); do rm $i; done`]);
-	const remaining = Number(await countFiles(h1));
+	// No quorum of bricks has space, so these can fail, some on a brick that cannot record the failure. A listing would
+	// not show their outcome, because it may come from a mirror that lags.
+	const failed = await readNumbers(h1, 'for i in $(seq 10); do rm $i || echo $i; done');
+	t.log(`failed removals: ${failed.join()}`);
 	await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
 		what: 'h2 reports that its disk is full',
 	});
@@ -69,7 +72,12 @@ nativeTest(NEEDS, 'removed files stay removed after a full disk while another se
 	await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
 	await h3.healNet();
 	await cluster.waitUntilHealed();
-	for (const host of [h1, h2, h3]) t.is(await countFiles(host), String(remaining - 20), host.name);
+	const remaining = await readNumbers(h1, 'ls -v');
+	t.deepEqual(
+		remaining.filter(name => !failed.includes(name)),
+		[11, 12, 13, 14, 15, 16, 17, 18, 19, 20],
+	);
+	for (const host of [h2, h3]) t.deepEqual(await readNumbers(host, 'ls -v'), remaining, host.name);
 	// A full disk can also leave a name without a gfid, which the other bricks have since removed.
 	await fillDisk(h3);
 	await waitForSentinel(h1, 'degraded', true);
