@@ -58,6 +58,14 @@ const AT_IDLE_PRIORITY = [
 	'{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"',
 	'sh',
 ];
+/**
+ * Saves CPU time at the small size: wakeups do not preempt (sched(7)), and malloc uses huge pages. The soak tier has
+ * the interleavings of production.
+ */
+const FOR_THROUGHPUT = bySize({
+	small: ['chrt', '--batch', '0', 'env', 'GLIBC_TUNABLES=glibc.malloc.hugetlb=1'],
+	full: [],
+});
 const WITH_OTHER_GLUSTER = [
 	'unshare',
 	'--mount',
@@ -106,7 +114,7 @@ const withCoverage = (job: Job, directory: string): Job => ({
 const createNativeJob = (file: string): Job => ({
 	name: file.replace(/^native-tests\/(.*)\.test\.ts$/, '$1'),
 	files: [file],
-	argv: [...AVA, '--config=native-tests.config.js', toCompiled(file)],
+	argv: [...FOR_THROUGHPUT, ...AVA, '--config=native-tests.config.js', toCompiled(file)],
 	load: LOADS.find(([pattern]) => pattern.test(file))![1],
 });
 
