@@ -25,6 +25,10 @@ make_root() {
 		mount -t overlay -o "lowerdir=/,upperdir=$work/upper,workdir=$work/overlay-work" overlay "$root"
 		# The package ships these programs itself.
 		rm -f "$root"/usr/bin/node "$root"/usr/local/bin/{node,hekafsd,hfs_config}
+		# glusterd runs geo-replication's Python program a dozen times at each start.
+		find "$root"/usr/lib/*/glusterfs -maxdepth 1 -type f -name gsyncd | while read -r gsyncd; do
+			printf '#!/bin/sh\necho gsyncd.py 0.0\n' >"$gsyncd"
+		done
 	fi
 	mkdir -p "$root/var/lib/hekafs" "$root/var/lib/glusterd"
 	# Bricks belong on ext4 or XFS, not on an overlay.

@@ -12,7 +12,13 @@ export const readGlusterVersion = async (host: Host): Promise<string> =>
  * running.
  */
 export const switchGlusterVersion = async (host: Host): Promise<void> => {
-	await host.shell('mount -t overlay -o "lowerdir=$1:/usr" overlay /usr', [otherGlusterPath]);
+	// The overlay hides the lab's substitute for gsyncd (lab-host.ts), without which glusterd takes seconds to start.
+	await host.shell(
+		`set -e; cp /usr/lib/*/glusterfs/gsyncd /run/gsyncd
+		mount -t overlay -o "lowerdir=$1:/usr" overlay /usr
+		mount --bind /run/gsyncd /usr/lib/*/glusterfs/gsyncd`,
+		[otherGlusterPath],
+	);
 	for (const {pid} of host.processes('glusterd -p')) host.signal(pid, 'SIGTERM');
 	await waitFor(() => host.processes('glusterd -p').length === 0, {
 		what: `glusterd of ${host.name} exits`,
