@@ -65,7 +65,7 @@ nativeTest(
 		await runHfsConfig(h3, 'rescan');
 		// The deadline of a request is 10 s.
 		await h2.shell(
-			`set -e; for i in $(seq 12); do echo $i >${ROOT}/nodes/status; cat ${ROOT}/nodes/status; sleep 1; done`,
+			`set -e; end=$(($(date +%s) + 13)); while [ $(date +%s) -lt $end ]; do date >${ROOT}/nodes/status; cat ${ROOT}/nodes/status; sleep 1; done`,
 		);
 		t.deepEqual(
 			[near, far, writer].map(client => client.output()),

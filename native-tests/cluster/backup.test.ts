@@ -87,7 +87,9 @@ nativeTest(
 		const cluster = await threeServers(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		// More than the pipes hold, so that `z` is read only after the stall.
-		await h1.shell(`for n in $(seq 8); do head -c 500000 /dev/urandom >${ROOT}/m$n; done`);
+		await h1.shell(
+			`for n in $(seq 8); do dd if=/dev/urandom bs=500kB count=1 status=none >${ROOT}/m$n; done`,
+		);
 		await h2.shell('mkdir /run/slow && printf %s "$1" >/run/slow/zstd && chmod +x /run/slow/zstd', [
 			SLOW_ZSTD,
 		]);

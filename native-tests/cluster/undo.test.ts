@@ -30,7 +30,7 @@ const undoAccident = async (t: ExecutionContext, [h1, h2, h3]: readonly Host[]):
 		`cd "$1"; mkdir tenants/old tenants/acme tenants/acme/empty; echo key >keys/revoked; echo 1 >tenants/acme/uid
 		chown -R 1000:1001 tenants/acme; ln -s acme tenants/default; echo small >grown`,
 	);
-	await sh(h2!, 'cd "$1"; rm -r tenants/old keys/revoked; seq 200000 >>grown');
+	await sh(h2!, 'cd "$1"; rm -r tenants/old keys/revoked; seq 200000 | dd obs=256K status=none >>grown');
 	const tree = await sh(h3!, LIST_TREE);
 	await sh(h3!, 'rm -rf "$1"/*');
 	const log = await runHfsConfig(h1!, 'log', '--node', 'h3');
@@ -137,7 +137,7 @@ nativeTest(
 					host,
 					`echo ${times.length} ${host.name} >"$1"/saved; ${CHANGE_RANDOMLY}`,
 					`${seed}-${times.length}-${host.name}`,
-					'8',
+					bySize({small: '4', full: '8'}),
 				);
 			const {at, tree} = await record(h1);
 			states.push({at: new Date(Date.parse(at) + shiftMs).toISOString(), tree});

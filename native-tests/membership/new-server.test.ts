@@ -10,7 +10,7 @@ const RANGE = bySize({small: 40, full: 350});
 const SERVERS = bySize({small: 1, full: 2});
 const FILL = `cd ${ROOT} && mkdir -p many/d/e && cd many && for n in $(seq ${3 * RANGE}); do echo $n >d/$n; done
 chown 7:8 d/1; chmod 4750 d/2; ln d/3 linked; ln -s /etc symlink; mkfifo fifo; setfattr -n user.a -v b d/4 d/e
-head -c 3000000 /dev/urandom >large`;
+dd if=/dev/urandom of=large bs=1MB count=3 status=none`;
 
 /** Makes the changes that a copy of a live brick gets wrong: shortened, replaced and removed files, and moved directories. */
 const WRITE = `set -e; cd ${ROOT}/many; n=0

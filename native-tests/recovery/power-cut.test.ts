@@ -33,7 +33,7 @@ mv from/file to/file
 mv tree wood
 ln -s made link
 mkfifo pipe
-for i in $(seq 10); do echo $i >number-$i; done
+for i in $(seq ${bySize({small: 4, full: 10})}); do echo $i >number-$i; done
 rm number-3`;
 
 /** Lists everything that a user can see of the tree, as text. */

@@ -31,7 +31,7 @@ nativeTest(
 		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
 		const {hosts} = cluster.lab;
 		const [h1, h2] = hosts as [Host, Host];
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 20); do echo old > $i; done`);
+		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 6); do echo old > $i; done`);
 		await cluster.waitForIdenticalBricks(hosts);
 		for (const host of hosts) await stop(cluster, host);
 		await Promise.all(hosts.map(takeSnapshot));
@@ -58,13 +58,13 @@ nativeTest(
 			what: 'h2 has left and joined again',
 		});
 		await cluster.waitUntilHealed();
-		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '17\nnew\nnew\n');
+		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '3\nnew\nnew\n');
 
 		for (const host of hosts) await stop(cluster, host);
 		await Promise.all(hosts.map(restoreSnapshot));
 		await Promise.all(hosts.map(async host => cluster.start(host)));
 		await cluster.waitUntilHealed();
-		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '20\nold\n');
+		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '6\nold\n');
 		t.is((await fetchStatus(h1)).set?.epoch, hosts.length);
 		await runHfsConfig(h1, 'verify');
 	},

@@ -136,7 +136,7 @@ nativeTest(
 nativeTest(NEEDS, 'with two servers, checksums or the admin decide before a third is filled', async t => {
 	const [cluster, h1, h2, h3] = await getCluster(t);
 	// The history omits files above its limit.
-	await h1.shell(`mkdir ${ROOT}/c && cd ${ROOT}/c && echo right >history && yes right | head -c 1100000 >mirrors &&
+	await h1.shell(`mkdir ${ROOT}/c && cd ${ROOT}/c && echo right >history && yes right | head -c 1100000 | dd obs=1M status=none >mirrors &&
 		cp mirrors admin`);
 	await runHfsConfig(h1, 'history', 'c/history');
 	await runHfsConfig(h3, 'retire');

@@ -8,7 +8,7 @@ import {waitFor} from '../wait-for.ts';
 const MAKE_TREE = `set -e; cd ${ROOT}; mkdir -p tenants/acme/empty; cd tenants/acme
 echo one > uid; echo secret > credential; chmod 600 credential; chown 1234:5678 credential
 ln credential hard; ln -s /etc/passwd absolute; ln -s ../acme/uid relative; echo bytes > "$(printf 'not\\377utf8')"
-head -c 5000000 /dev/urandom > large; touch -d '2001-02-03 04:05:06.789' large; chmod 2750 empty
+dd if=/dev/urandom of=large bs=1MB count=5 status=none; touch -d '2001-02-03 04:05:06.789' large; chmod 2750 empty
 python3 -c "import os; os.setxattr('uid', 'user.note', b'kept')"`;
 
 /** Creates entries of every kind that a recovery preserves. One file needs several requests to transfer. */

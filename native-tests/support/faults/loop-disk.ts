@@ -99,8 +99,9 @@ export const runOnDiskSnapshot = async (host: Host, path: string, line: string):
 
 /** Fills the host's disk completely. */
 export const fillDisk = async (host: Host): Promise<void> => {
-	// dd fills the last blocks, which are smaller than one write of cat.
-	const line = `cat /dev/zero > ${FILLER_FILE}; dd if=/dev/zero bs=1k oflag=append conv=notrunc of=${FILLER_FILE}`;
+	// fallocate takes most of the space without writing it. dd fills the last blocks, which are smaller than one write of cat.
+	const line = `fallocate -l $(($(stat -f -c '%a * %S' ${DIRECTORY}))) ${FILLER_FILE}
+		cat /dev/zero >>${FILLER_FILE}; dd if=/dev/zero bs=1k oflag=append conv=notrunc of=${FILLER_FILE}`;
 	await host.exec(['sh', '-c', line]);
 };
 
