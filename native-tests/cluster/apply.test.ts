@@ -255,7 +255,7 @@ nativeTest(NEEDS, 'a mirror shows no part of a commit, which needs two of three 
 	const halfway = await pauseCommit(h1, 'commit:placed-one');
 	await runHfsConfig(h3, 'rescan');
 	// These reads make the mirror begin the scan.
-	await h3.shell(`for i in $(seq 30); do ls ${ROOT}/nodes; sleep 0.1; done`);
+	await h3.shell(`set -e; for i in $(seq 30); do ls ${ROOT}/nodes; sleep 0.1; done`);
 	await h3.partition();
 	await waitForReasonLine(h3, 'reading-mirror');
 	t.is(await listRelease(h3), before);

@@ -217,6 +217,14 @@ class ServingThread {
 		}
 	}
 
+	/** Makes a queued or parked request the current one. Returns false if it is malformed. */
+	#resume(length: number): boolean {
+		if (this.#request.parse(length) !== undefined) return false;
+		// The filesystem would otherwise still have the state of this thread's previous request.
+		this.#isLocal();
+		return true;
+	}
+
 	/** Runs all queued requests. The worker must not be counted as free. */
 	#drain(): void {
 		for (;;) {
@@ -225,7 +233,7 @@ class ServingThread {
 			this.#election.resign();
 			const dequeued = this.#queue.pop(this.#request.memory);
 			if (dequeued === undefined) return;
-			if (this.#request.parse(dequeued.length) === undefined) this.#executeRecorded(dequeued.readAtMs);
+			if (this.#resume(dequeued.length)) this.#executeRecorded(dequeued.readAtMs);
 		}
 	}
 
@@ -236,7 +244,7 @@ class ServingThread {
 		this.#lockWaits.poll(
 			this.#request.memory,
 			({length, readAtMs}: DequeuedRequest) =>
-				this.#request.parse(length) !== undefined ||
+				!this.#resume(length) ||
 				this.#executeRecorded(
 					readAtMs,
 					this.#request.opcode === OPCODE.SETLKW ? readAtMs : this.#control.now(),

@@ -148,4 +148,20 @@ const ops: FilesystemOps = {
 	undo: () => void Atomics.add(slots, SLOT.undone, 1),
 };
 
-serve(ops);
+/** The overlay resets its state in `isLocal`, so a queued or parked request fails here if it runs without that call. */
+let hasBegun = false;
+const requireBegun = (): 0 | Errno => {
+	const result = hasBegun ? 0 : Errno.EINVAL;
+	hasBegun = false;
+	return result;
+};
+
+serve({
+	...ops,
+	isLocal(...args) {
+		hasBegun = true;
+		return ops.isLocal(...args);
+	},
+	lookup: (...args) => requireBegun() || ops.lookup(...args),
+	setlk: (...args) => requireBegun() || ops.setlk(...args),
+});
