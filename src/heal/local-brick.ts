@@ -152,7 +152,8 @@ export const startBrick = async (node: ControllerState, set: ServerSet): Promise
 				remedy: 'Run `hfs_config status` on that server for the cause.',
 			});
 		await node.ports.bricks.start(set, directory);
-		node.problems.delete('brick');
+		// A withdrawal does not wait for the brick lock.
+		if (!node.mustKeepBrickStopped) node.problems.delete('brick');
 		return true;
 	});
 
@@ -195,6 +196,15 @@ export const toBrickReason = (error: unknown): Reason =>
 				describeErrorInline(error),
 				error instanceof PortInUseError ? error.port : undefined,
 			);
+
+/**
+ * Reports a failed operation on the brick or its self-heal daemon as the brick's problem. A brick that must stay stopped
+ * keeps its reason, because stopping it is what makes such operations fail.
+ */
+export const reportBrickFailure = (node: ControllerState, error: unknown): void => {
+	if (node.mustKeepBrickStopped && node.problems.has('brick')) return;
+	node.problems.set('brick', toBrickReason(error));
+};
 
 /**
  * Stops the brick and archives its directory (invariant P7). If the move fails, for example on a read-only disk, the

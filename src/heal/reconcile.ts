@@ -22,7 +22,7 @@ import {finalizeChange, finalizeBootstrap} from './reconfigure/finalize.ts';
 import {type ProbeResult} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {
-	toBrickReason,
+	reportBrickFailure,
 	archiveBrick,
 	startBrick,
 	startSelfHeal,
@@ -268,7 +268,7 @@ export const runAction = async (
 				'become-retired',
 				'settle-founding',
 			].includes(action.kind) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
-		if (isBrickProblem) node.problems.set('brick', toBrickReason(error));
+		if (isBrickProblem) reportBrickFailure(node, error);
 		else
 			node.problems.set(
 				'mount',

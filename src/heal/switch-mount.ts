@@ -24,7 +24,7 @@ import {
 } from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {type GenerationMount} from './ports.ts';
-import {toBrickReason, localServerUuid, startBrick, startServing} from './local-brick.ts';
+import {reportBrickFailure, localServerUuid, startBrick, startServing} from './local-brick.ts';
 
 /** A probe of a mount, with its verdict. */
 export interface ProbeVerdict {
@@ -66,7 +66,7 @@ const startBrickIfPossible = async (node: ControllerState, set: ServerSet): Prom
 		await startBrick(node, set);
 	} catch (error) {
 		if (!hasQuorumWithout(set, node.self)) throw error;
-		node.problems.set('brick', toBrickReason(error));
+		reportBrickFailure(node, error);
 	}
 };
 
@@ -291,7 +291,7 @@ export const activateMount = async (
 /** Like `startServing`, but never rejects: the switchover stays valid, and the controller retries the start. */
 export const tryStartServing = async (node: ControllerState, set: ServerSet): Promise<void> => {
 	await startServing(node, set).catch((error: unknown) => {
-		node.problems.set('brick', toBrickReason(error));
+		reportBrickFailure(node, error);
 	});
 };
 

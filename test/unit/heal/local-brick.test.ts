@@ -1,6 +1,9 @@
 import test from 'ava';
 import {HekafsError} from '../../../src/system/errors.ts';
 import {prepareForChange, startHealingFenced} from '../../../src/heal/local-brick.ts';
+import {runAction} from '../../../src/heal/reconcile.ts';
+import {tryStartServing} from '../../../src/heal/switch-mount.ts';
+import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {type BrickPort} from '../../../src/heal/ports.ts';
 import {setOf} from '../../support/sets.ts';
@@ -83,6 +86,26 @@ test('starts no self-heal daemon for a change that was rolled back meanwhile', a
 	});
 	t.deepEqual(started, []);
 });
+
+for (const step of ['start', 'startSelfHeal'] as const)
+	for (const outcome of ['fails', 'succeeds'])
+		test(`keeps the reason of a withdrawal during ${step}, which then ${outcome}`, async t => {
+			const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+			await run.awaitConvergence();
+			const {node} = run.cluster.daemon(3);
+			const {set, brick} = node.state!;
+			const reason = reasonFor.brickWithdrawn('its link is bad', true, 10_000);
+			const withdraw = async (): Promise<void> => {
+				node.withdrawnBrick = brick!.directory;
+				node.problems.set('brick', reason);
+				return outcome === 'fails' ? Promise.reject(new Error('killed')) : Promise.resolve();
+			};
+			Object.assign(node.ports.bricks, {[step]: withdraw});
+			await Promise.all([runAction(node, {kind: 'start-brick', set}), run.advance(1000)]);
+			t.is(node.problems.get('brick'), reason);
+			await tryStartServing(node, set);
+			t.is(node.problems.get('brick'), reason, 'also after a switchover');
+		});
 
 /** Three servers, of which the third is dead. */
 const withDeadServer = async (): Promise<SimulatedRun> => {
