@@ -31,7 +31,7 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 		/\/(gluster|fuse)\/|\/daemon\/(hooks|takeover-failure|service)\.|\/overlay\/(deadlines|hanging|appending)\./,
 		1,
 	],
-	[/./, bySize({small: 2, full: 3})],
+	[/./, 2],
 ];
 
 /** They use only third-party programs of the soak tier, so at the small size they register no test. */
