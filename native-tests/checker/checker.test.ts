@@ -305,6 +305,13 @@ for (const [title, reads, [a, b, c], expected] of COMMIT_CASES) {
 	});
 }
 
+test('keeps an interrupted commit if the restarted client begins with a read', t => {
+	t.like(parseLedger('? commit release 5 10\n= read release-a 5 20 21\n'), [
+		{action: 'commit', number: 5, result: 'unknown', returnedUs: Infinity},
+		{action: 'read', result: 'done'},
+	]);
+});
+
 test('a run is incomplete without enough writes, commits, reads from each source, effective faults and changes', t => {
 	const enough = {
 		acknowledgedWrites: 150,

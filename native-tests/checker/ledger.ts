@@ -65,8 +65,9 @@ export const parseLedger = (ledger: string): readonly Operation[] => {
 			invokedUs: Number(invoked),
 			returnedUs: Number(returned),
 		};
+		// Any line but its result means that the client died during the pending operation.
+		if (pending !== undefined && (mark === '?' || action !== pending.action)) operations.push(pending);
 		if (mark === '?') {
-			if (pending !== undefined) operations.push(pending);
 			pending = {...operation, result: 'unknown'};
 			continue;
 		}
