@@ -163,8 +163,9 @@ nativeTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', asy
 
 /** Commands that remove `a.json` and then write invalid content to a new file. */
 const DEPLOYMENTS = [
-	// Without the path, git replaces the file twice, and a hook may rightly start in between.
-	'git --git-dir /run/new/.git checkout -f -- a.json',
+	// Unless it converts line endings, git replaces the file twice, and a hook may rightly start in between
+	// (findings/git-checkout-ignores-second-close-error.sh).
+	'git --git-dir /run/new/.git -c core.autocrlf=true checkout -f -- a.json',
 	'install /run/new/a.json .',
 	'install --backup /run/new/a.json .',
 	...bySize({
@@ -227,6 +228,7 @@ nativeTest(
 				(await readRuns(host)).filter(line => /^read(?! 1 )/.test(line)),
 				[],
 			);
+		await deploy('git --git-dir /run/new/.git checkout -f');
 		const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
 		t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
 		await h2.powerOff();
