@@ -26,6 +26,8 @@ const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
 	[/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart))\./, CAPACITY - 1],
 	// On a saturated machine, leases expire before they are used, which costs requests.
 	[/\/cluster\/request-budgets\./, CAPACITY - 1],
+	// At the full size, this starts three clusters at once.
+	[/\/commands\/bench\./, bySize({small: 2, full: CAPACITY})],
 	// These run no cluster, and mostly wait.
 	[
 		/\/(gluster|fuse)\/|\/daemon\/(hooks|takeover-failure|service)\.|\/overlay\/(deadlines|hanging|appending)\./,
