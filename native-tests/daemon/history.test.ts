@@ -22,6 +22,7 @@ const listVersions = async (daemon: LocalDaemon, name: string): Promise<Version[
 nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode and content', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start({'--history-file-limit': '1'});
+	await daemon.waitForHistory();
 	await daemon.shell('cd "$1"; touch a; chown 1234:5 a; chmod 640 a; echo one >a; echo two >a');
 	const versions = await listVersions(daemon, 'a');
 	t.deepEqual(
@@ -56,6 +57,7 @@ nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode
 nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
+	await daemon.waitForHistory();
 	await daemon.exec(['sh', '-c', `mkdir ${daemon.directory}/out && echo secret > ${daemon.directory}/out/f`]);
 	await daemon.shell(
 		`mkdir "$1"/d && echo mine > "$1"/d/f && mv "$1"/d "$1"/e && ln -s ${daemon.directory}/out "$1"/d && echo last > "$1"/g`,
@@ -70,6 +72,7 @@ nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', as
 nativeTest(NEEDS, 'restores a directory that was renamed into place and later removed', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
+	await daemon.waitForHistory();
 	const made = await daemon.shell(
 		`mkdir "$1"/tenants "$1"/.new "$1"/.new/acme && echo secret > "$1"/.new/acme/credential && chmod 600 "$1"/.new/acme/credential && mv "$1"/.new/acme "$1"/tenants/acme`,
 	);
@@ -86,19 +89,6 @@ nativeTest(NEEDS, 'restores a directory that was renamed into place and later re
 	t.regex(restored.stdout, /^create +tenants\/acme\/$/m);
 	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
 	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
-});
-
-nativeTest(NEEDS, 'previews large binary files, and refuses a path that never existed', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	const at = (
-		await daemon.shell('head -c 1M /dev/zero >"$1"/binary; sleep 0.01; date +@%s.%N')
-	).stdout.trim();
-	await daemon.shell('rm "$1"/binary');
-	t.regex((await daemon.hfs('diff', daemon.mountpoint, '--at', at)).stdout, /^Binary files .* differ$/m);
-	const restored = await daemon.hfs('restore', `${daemon.mountpoint}/*`, '--at', at, '--yes');
-	t.is(restored.exitCode, 6);
-	t.regex(restored.stderr, /exists neither now nor/);
 });
 
 nativeTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {

@@ -8,17 +8,10 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-const readReport = async (daemon: LocalDaemon) =>
-	(
-		JSON.parse((await daemon.hfs('status', '--json')).stdout) as {
-			history: {since: string | null; bytes: number};
-		}
-	).history;
-
 /** Starts a daemon, waits until its history has begun, and returns helpers that fail the test on an error. */
 const start = async (t: ExecutionContext, daemon: LocalDaemon, flags: Record<string, string> = {}) => {
 	const running = await daemon.start(flags);
-	await waitFor(async () => (await readReport(daemon)).since !== null, {what: 'the history has begun'});
+	await daemon.waitForHistory();
 	const sh = async (script: string, ...args: string[]): Promise<string> => {
 		const result = await daemon.exec(['sh', '-ec', script, 'sh', daemon.mountpoint, ...args], {
 			timeoutMs: 120_000,
@@ -62,6 +55,16 @@ nativeTest(NEEDS, 'restores random states exactly, and undoes a restore', async 
 	await hfs(0, 'backup', `${daemon.directory}/past.tar`, '--at', at);
 	await sh(`mkdir "$1"/../past; tar -xpf "$1"/../past.tar --xattrs --numeric-owner -C "$1"/../past`);
 	t.is(await sh(`set -- "$1"/../past; ${LIST_TREE}`), tree);
+});
+
+nativeTest(NEEDS, 'previews large binary files, and refuses a path that never existed', async t => {
+	await using daemon = new LocalDaemon();
+	const {sh, hfs, record} = await start(t, daemon);
+	await sh('head -c 1M /dev/zero >"$1"/binary');
+	const {at} = await record();
+	await sh('rm "$1"/binary');
+	t.regex(await hfs(0, 'diff', daemon.mountpoint, '--at', at), /^Binary files .* differ$/m);
+	t.regex(await hfs(6, 'restore', `${daemon.mountpoint}/*`, '--at', at, '--yes'), /exists neither now nor/);
 });
 
 nativeTest(NEEDS, 'previews and restores one directory from a line of the log', async t => {
@@ -152,6 +155,8 @@ for i in range(${bySize({small: 700, full: 3000})}):
     with open(f"tmp{i}", "wb") as f: f.write(os.urandom(8000))
     os.rename(f"tmp{i}", "busy")'`);
 	const last = await record();
+	// A query writes the pending events.
+	await hfs(0, 'history', 'd/calm');
 	const measure = async () => Number(await sh('du -sb "$1"/../backing/.hekafs/history | cut -f1'));
 	await waitFor(async () => (await measure()) < 3 << 20, {what: 'the history is pruned'});
 	t.is((await hfs(0, 'history', 'd/calm', '--json')).trim().split('\n').length, 24);
@@ -190,7 +195,7 @@ nativeTest(NEEDS, 'continues a history that was copied to another filesystem', a
 	await daemon.stop();
 	await daemon.exec(['sh', '-c', 'cd "$1" && mv backing old && cp -a old backing', 'sh', daemon.directory]);
 	await daemon.start();
-	await waitFor(async () => (await readReport(daemon)).since !== null, {what: 'the summary is read'});
+	await daemon.waitForHistory();
 	await sh('echo 2 >"$1"/d/f');
 	t.regex(await hfs(3, 'diff', '.', '--at', lost.at), /the filesystem was recovered/);
 	const next = await record();

@@ -102,6 +102,17 @@ export class LocalDaemon implements AsyncDisposable {
 		return running;
 	}
 
+	/**
+	 * Waits for the end of the history's first scan. `--at` refuses earlier times, and the scan can record a file that is
+	 * being written as a further version.
+	 * @throws Error on timeout.
+	 */
+	async waitForHistory(): Promise<void> {
+		await waitFor(async () => /^History: +since /m.test((await this.hfs('status')).stdout), {
+			what: 'the history has begun',
+		});
+	}
+
 	/** Runs a command in a child process. The test process itself must not access the mount. */
 	async exec(argv: readonly string[], options?: CommandOptions): Promise<CommandResult> {
 		return runCommand([], argv, options);
