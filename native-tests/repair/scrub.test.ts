@@ -112,14 +112,15 @@ nativeTest(
 	async t => {
 		const [cluster, h1, h2, h3] = await getCluster(t);
 		await h1.shell(`mkdir ${ROOT}/b && echo right >${ROOT}/b/file`);
-		await waitForMirrored(h1, 'b/file', 'right');
+		// A backup waits for the mirror's queue. A change that is still queued would make the mirror copy the damage.
+		await runHfsConfig(h1, 'backup', '--no-verify', '/srv/intact.tar');
 		await stopHekafsd(cluster.daemon(h3));
 		await waitForSentinel(h1, 'degraded', true);
 		for (const host of [h1, h2]) await inBrick(host, 'corrupt b/file');
+		// With an intact mirror, neither the read nor the backup would need the servers.
+		await h1.shell(`echo wrong 1<>${MIRROR}/b/file`);
 		// This read must not replace the checksum in the mirror.
 		t.is(await h1.readFile(`${ROOT}/b/file`), 'Xight\n');
-		// With an intact mirror, the backup would not read the servers.
-		await h1.shell(`echo wrong 1<>${MIRROR}/b/file`);
 		const refused = await h1.hfs(['backup', '/srv/backup.tar']);
 		t.regex(refused.stderr, /replicas were not compared[^]*"b\/file" contradicts the checksum/);
 		t.is(refused.exitCode, 6);
