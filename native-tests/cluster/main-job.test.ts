@@ -3,6 +3,7 @@
  * volfile.
  */
 import {type ExecutionContext} from 'ava';
+import {MARKER_CACHE_MS} from '../../src/heal/metadata.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -116,7 +117,9 @@ nativeTest(
 			const elapsedMs = await measurePropagation(change, false);
 			const timing = `${elapsedMs.toFixed(0)} ms; polling alone takes ${baselineMs.toFixed(0)} ms`;
 			t.log(`${code}: the gate is closed on all nodes after ${timing}`);
-			t.true(elapsedMs < 4000 + 3 * baselineMs, timing);
+			// A marker that is written in place leaves its directory unchanged, so its cached content must expire first.
+			const cachedMs = code === 'marker-invalid' ? MARKER_CACHE_MS : 0;
+			t.true(elapsedMs < cachedMs + 4000 + 3 * baselineMs, timing);
 			for (const host of [h1, h2, h3]) {
 				t.regex(
 					(await host.exec(['sh', '-c', `echo x >> ${ROOT}/tenants/greeting`])).stderr,

@@ -12,6 +12,8 @@ const getCluster = sharedCluster(3);
 const listFindings = async (host: Host): Promise<string> =>
 	(await runDoctor(host)).findings
 		.filter(({check}) => ['hekafsd', 'routes', 'ports', 'agreement'].includes(check))
+		// A server with a bad link may withdraw its brick meanwhile (ADR-0090).
+		.filter(({text}) => !text.includes('it keeps dropping out'))
 		.map(({code, text}) => `${code}: ${text}`)
 		.join('\n');
 

@@ -63,7 +63,7 @@ for (const mode of [0o755, 0o700]) {
 			chmodSync(daemon.directory, mode);
 			const folder = new PluginFolder(daemon);
 			installReporters(folder);
-			await daemon.start({...folder.flags, '--validator-timeout': '5'}, {prefix: asService()});
+			await daemon.start(folder.flags, {prefix: asService()});
 			for (const name of ['module', 'command'])
 				t.is(await readRejection(daemon, name), unprivileged(65_529, 65_529), name);
 		},
@@ -78,7 +78,7 @@ nativeTest(NEEDS, '--validator-user selects an account, or root', async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
 		installReporters(folder);
-		await daemon.start({...folder.flags, '--validator-timeout': '5', '--validator-user': user});
+		await daemon.start({...folder.flags, '--validator-user': user});
 		for (const name of ['module', 'command']) t.regex(await readRejection(daemon, name), expected, name);
 	}
 });
@@ -98,7 +98,7 @@ nativeTest(NEEDS, "validators and their children read the tree with the validato
 	// The child closes inherited descriptors, as Python's subprocess module does.
 	const script = '(exec 2>&1 7<&- 8<&-; cat "$HEKAFS_ROOT/public" "$HEKAFS_ROOT/private"); exit 1';
 	folder.file('command', `#!/bin/sh\n# hekafs-paths: command\n${script}\n`, 0o755);
-	await daemon.start({...folder.flags, '--validator-timeout': '5'});
+	await daemon.start(folder.flags);
 	for (const name of ['module', 'command'])
 		t.regex(await readRejection(daemon, name), /^readable cat: .*private: Permission denied$/, name);
 });

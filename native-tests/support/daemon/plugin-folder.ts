@@ -13,7 +13,8 @@ export class PluginFolder {
 	}
 
 	get flags(): Readonly<Record<string, string>> {
-		return {'--plugins': this.directory};
+		// On a busy machine, a correct validator can exceed the default of 1 s.
+		return {'--plugins': this.directory, '--validator-timeout': '5'};
 	}
 
 	/**
