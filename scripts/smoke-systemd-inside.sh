@@ -36,10 +36,10 @@ ExecStart=/bin/grep kept /etc/hekafs/file
 UNIT
 shell "a dependent unit can read the configuration, as in INSTALL.md" 'cp /mnt/reader.service /run/systemd/system && systemctl daemon-reload && systemctl start reader'
 
-shell "a client holds a lock" 'setsid flock /etc/hekafs/lock sh -c "exec 3>/etc/hekafs/open; while echo line >&3; do sleep 0.1; done" >/dev/null 2>&1 & sleep 1; ! flock -n /etc/hekafs/lock true'
+shell "a client holds a lock" 'setsid flock /etc/hekafs/lock sh -c "exec 3>/etc/hekafs/open; while echo line >&3; do sleep 0.1; done" >/dev/null 2>&1 & until [ -s /etc/hekafs/open ]; do sleep 0.1; done; ! flock -n /etc/hekafs/lock true'
 shell "dpkg upgrades the package" "$main_pid >/tmp/pid && dpkg --force-unsafe-io -i /mnt/second.deb"
 shell "the new program runs" 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\""'
-client_survives='! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && sleep 1 && [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]'
+client_survives='! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && until [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]; do sleep 0.1; done'
 shell "the lock is held, and the file is written to" "$client_survives"
 shell "a reload with invalid settings fails and changes nothing" 'cp /etc/hekafs.conf /tmp/conf && echo "nonsense = 1" >>/etc/hekafs.conf && ! systemctl reload hekafsd && ! hfs_config reload 2>/tmp/why && grep nonsense /tmp/why && cp /tmp/conf /etc/hekafs.conf'
 shell "two reloads in a row succeed" 'systemctl reload hekafsd && systemctl reload hekafsd && ! flock -n /etc/hekafs/lock true'

@@ -181,8 +181,6 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 	);
 	const [h1, , h3] = hosts;
 	const [writer, , reader] = agents;
-	await checkUntilMirrorServes(t, h3, reader, {'../wait101/f': 'old'});
-	const before = await fetchReadCounts(h3);
 	for (let version = 101; version <= 100 + rounds; version++) {
 		// A directory that is changed again and again would stay announced.
 		const [path, other] = [`../wait${version}/f`, `../wait${version}/g`];
@@ -196,6 +194,7 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 			what: 'the writer has withdrawn',
 			intervalMs: 10,
 		});
+		await readUntilMirrorServes(h3, checkOld);
 		// The last of these reads starts a new lease just before the change.
 		for (let i = 0; i < 3; i++) {
 			await delay(pauseMs);
@@ -209,7 +208,6 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 		t.is(await reader.run('read', path), 'new', change[0]);
 		await writer.run('close', 'f');
 	}
-	t.true((await fetchReadCounts(h3)).mirror > before.mirror, 'the mirror served between the changes');
 });
 
 nativeTest(NEEDS, 'a descriptor opened from the mirror follows its file and supports locks', async t => {

@@ -1,7 +1,7 @@
 /** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
 import {readManualCommands} from '../support/documents/manual-page.ts';
-import {ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -126,6 +126,6 @@ nativeTest(
 		const lists = await Promise.all(hosts.map(async host => host.run([`${examples}hfs_list_tenants`])));
 		t.is(lists[0]!.trim().split('\n').length, ranges);
 		for (const list of lists) t.is(list, lists[0]!);
-		t.is((await fetchStatus(hosts[0]!)).health, 'healthy');
+		await waitForSentinel(hosts[0]!, 'healthy', true);
 	},
 );

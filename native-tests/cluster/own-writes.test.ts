@@ -107,6 +107,9 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	);
 	await h1.shell('cat >/run/writer.py', [], {input: WRITER});
 	await h1.spawn(['python3', '/run/writer.py', `${ROOT}/n`]);
+	await waitFor(async () => /^\d.*\n\d/.test(await h1.readFile('/run/acks')), {
+		what: 'two writes are acknowledged',
+	});
 	await h1.shell('sleep 3');
 	const lostAt = Date.now();
 	crash(h2);

@@ -184,6 +184,11 @@ nativeTest(
 		await waitForSentinel(h1, 'healthy', true);
 		await h1.shell(`echo >${ROOT}/other`);
 		await inotify.waitForEvents(['CLOSE_WRITE b']);
+		// The events inferred from the crash can follow the first of these in the same batch.
+		for (const name of ['first', 'second']) {
+			await h1.shell(`mkdir ${D}/${name}`);
+			await inotify.waitForEvents([`CREATE,ISDIR ${name}`]);
+		}
 
 		await h2.partition();
 		await waitForSentinel(h2, 'writable', false);

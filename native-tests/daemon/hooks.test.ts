@@ -318,6 +318,10 @@ nativeTest(
 		writeFileSync(path.join(daemon.backing, 'haproxy/behind.cfg'), '1\n');
 		await fixture.waitForStatus('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
 		t.is(fixture.runs().at(-1), 'haproxy/behind.cfg');
+		await waitFor(
+			() => readFileSync(path.join(daemon.state, 'hooks/haproxy.json'), 'utf8').includes('behind.cfg'),
+			{what: 'the run is saved'},
+		);
 		await fixture.shell('echo killed > haproxy/killed.cfg');
 		running.child.kill('SIGKILL');
 		await running.ended;

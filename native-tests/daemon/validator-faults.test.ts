@@ -76,6 +76,7 @@ nativeTest(
 			folder.validator(`v${i}.mjs`, ['*.txt'], buildTriggeredBody(`fault${i}.`, code)),
 		);
 		const running = await daemon.start({...folder.flags, '--validator-timeout': '5'});
+		for (const i of FAULTS.keys()) await waitForLog(running, `validator v${i}.mjs loaded`);
 		await write(daemon, 'x.txt', 'good');
 		for (const [i, [what, , pattern]] of FAULTS.entries()) {
 			const result = await write(daemon, 'x.txt', `fault${i}.`);

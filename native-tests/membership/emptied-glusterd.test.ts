@@ -45,6 +45,7 @@ nativeTest(
 		await h3.run(['gluster', 'system::', 'uuid', 'get']);
 		await cluster.start(h3);
 		const {command} = await waitForAdvice(h3, 'glusterd-reset', new RegExp(`restores the UUID ${uuid}`));
+		for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
 		await h3.writeFile(`${ROOT}/meanwhile`, 'written\n');
 		const tree = await listTree(h1);
 		t.is(await listTree(h3), tree);

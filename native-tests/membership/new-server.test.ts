@@ -1,5 +1,11 @@
 /** A joining server gets a copy of another brick while clients write (ADR-0094). */
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {
+	Cluster,
+	ROOT,
+	runHfsConfig,
+	waitForCompleteMirror,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
@@ -47,6 +53,8 @@ nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is
 	});
 	const [h1, writer, joining] = [cluster.host(1), cluster.host(SERVERS), cluster.host(SERVERS + 1)];
 	await h1.shell(FILL, [], {timeoutMs: 600_000});
+	// The number of mirrored files decides whether the brick is copied.
+	await waitForCompleteMirror(h1);
 	const writing = Promise.all([
 		writer.shell(WRITE, [], {timeoutMs: 600_000}),
 		joining.shell(USE, [], {timeoutMs: 600_000}),
@@ -76,6 +84,8 @@ nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copie
 	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.shell(FILL, [], {timeoutMs: 600_000});
+	// The number of mirrored files decides whether the brick is copied.
+	await waitForCompleteMirror(h1);
 	await h1.run(['python3', '-c', `import socket; socket.socket(socket.AF_UNIX).bind('${ROOT}/socket')`]);
 	t.regex(await join(cluster, h2), /cannot copy the brick of .*a socket/);
 	t.true(await wasMarked(h2));

@@ -4,6 +4,7 @@ import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
+import {MIRROR} from '../support/cluster/scrub.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 
@@ -54,6 +55,8 @@ nativeTest(
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		const original = await stopInTurns(cluster);
 		await waitForReasonLine(h1, 'server-needed');
+		// The mirror of h1 may have copied both files before h3 stopped. The recovery would then give up nothing.
+		await h1.run(['rm', '-f', `${MIRROR}/missed-by-h1`]);
 		const printed = await runDocumentSection(
 			t,
 			await createAdmin(h2),

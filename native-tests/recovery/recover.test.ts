@@ -90,6 +90,7 @@ nativeTest(
 		await cluster.waitForIdenticalBricks([h4, h1]);
 		await runHfsConfig(h1, 'scrub');
 		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		t.deepEqual((await runDoctor(h4)).findings, []);
 	},
 );

@@ -6,6 +6,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
+import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -67,6 +68,8 @@ nativeTest(NEEDS, 'removed files stay removed after a full disk while another se
 	await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
 		what: 'h2 reports that its disk is full',
 	});
+	// h1 stays writable until it notices the stopped brick.
+	await waitForReasonLine(h1, 'no-quorum');
 	await freeDiskSpace(h2);
 	await waitForSentinel(h1, 'writable', true);
 	await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
