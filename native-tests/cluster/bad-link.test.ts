@@ -43,7 +43,11 @@ for (const [fault, inject] of bySize({small: FAULTS.slice(0, 1), full: [...FAULT
 			const startMs = performance.now();
 			await using _fault = await inject(h3);
 			// The writer's own requests may all fit into small packets.
-			await h1.writeFile(`${ROOT}/large`, 'x'.repeat(20_000));
+			await h1.writeFile(`${ROOT}/large`, 'x'.repeat(20_000)).catch((error: unknown) => {
+				// Until the withdrawal, each request waits for the retransmissions to h3.
+				t.regex(String(error), /Connection timed out/);
+				t.log('the large write timed out');
+			});
 			await waitForWithdrawal(h3);
 			t.log(`withdrawn after ${Math.round(performance.now() - startMs)} ms`);
 			const starts = (): number => cluster.readDaemonOutput(h3).split("start this node's brick").length;
