@@ -5,7 +5,12 @@ import {join} from 'node:path';
 import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
 import {findBrick, isBrickRunning, startBrick} from '../../src/gluster/brick.ts';
-import {checkBrick, prepareBrick, setBrickAside} from '../../src/gluster/brick-directory.ts';
+import {
+	checkBrick,
+	prepareBrick,
+	replaceEmptyBrick,
+	setBrickAside,
+} from '../../src/gluster/brick-directory.ts';
 import {
 	mountGeneration,
 	parsePendingCount,
@@ -13,6 +18,7 @@ import {
 	PENDING_XATTR,
 	REPLICATE_META,
 } from '../../src/gluster/client-mount.ts';
+import {writeProbeFile} from '../../src/repair/brick-health/disk-monitor.ts';
 import {mount, umount2} from '../../src/system/posix/mount.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -59,6 +65,19 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 	t.false(await isBrickRunning(lab.runDirectory(1)));
 	t.deepEqual(await lab.leftovers(), []);
 	t.deepEqual(await readdir(join(lab.directory, 'run')), ['gen']);
+});
+
+nativeTest(NEEDS, 'a copy replaces a brick whose disk was probed, but not one that has run', async t => {
+	await using lab = await GlusterLab.create();
+	const {directory} = lab.brick(1);
+	const [first, second] = [join(lab.directory, 'first'), join(lab.directory, 'second')];
+	for (const each of [directory, first, second]) await prepareBrick(each, FILESYSTEM_ID);
+	await mkdir(join(first, 'copied'));
+	await writeProbeFile(join(directory, '.glusterfs', 'disk-probe'));
+	await replaceEmptyBrick(directory, first);
+	await lab.start(1);
+	await t.throwsAsync(replaceEmptyBrick(directory, second), {code: 'ENOTEMPTY'});
+	t.deepEqual((await readdir(directory)).sort(), ['.glusterfs', 'copied']);
 });
 
 nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is not a brick', async t => {

@@ -110,10 +110,13 @@ export const prepareBrick = async (directory: string, filesystemId: string): Pro
 
 /**
  * Replaces a directory from `prepareBrick`, which no brick has used, with a complete brick on the same filesystem.
- * @throws The system error.
+ * Leaves the directory `<complete>.unused` for the caller to remove.
+ * @throws The system error; ENOTEMPTY, before any change, if a brick has used the directory.
  */
 export const replaceEmptyBrick = async (directory: string, complete: string): Promise<void> => {
-	for (const part of [INDICES_DIRECTORY, GLUSTERFS_DIRECTORY]) await rmdir(join(directory, part));
+	await rmdir(join(directory, INDICES_DIRECTORY));
+	// The disk monitor can create its probe file here at any moment, which would make a removal fail.
+	await rename(join(directory, GLUSTERFS_DIRECTORY), `${complete}.unused`);
 	await rename(complete, directory);
 	await syncDirectory(dirname(directory));
 };

@@ -154,7 +154,7 @@ export interface SeedPort {
 		pausedMs: number,
 		commit: (install: () => Promise<void>) => Promise<void>,
 	): Promise<boolean>;
-	/** Removes a copy that was not put in place. Never rejects. */
+	/** Removes the temporary files, including a copy that was not put in place. Never rejects. */
 	discard(): Promise<void>;
 }
 
