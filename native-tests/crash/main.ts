@@ -4,6 +4,7 @@
  */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
+import {availableParallelism} from 'node:os';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
@@ -19,7 +20,7 @@ const USAGE = `Usage: npm run test:crash -- [--continue] [--results FILE] [--lab
 
   --continue    skip cases that passed in earlier runs, and report all runs together
   --results F   where --continue finds them (default: crash-results.jsonl in the clone)
-  --labs N      number of concurrent clusters; a case mostly waits (default: 2)
+  --labs N      number of concurrent clusters (default: 2, or 1 with fewer than 4 CPUs)
   --files N     extra files in the tree; 0 makes self-heal fill new bricks instead of a copy (default: ${SEEDED_FILES})
   --seed N      seed for the order of cases and the choice of victims (default: random, and printed)
   --minutes N   start no case after this many minutes (default: no limit)
@@ -27,6 +28,13 @@ const USAGE = `Usage: npm run test:crash -- [--continue] [--results FILE] [--lab
   --no-report   do not update docs/reference/RELIABILITY.md
 `;
 const RESULTS = join(repositoryPath, 'crash-results.jsonl');
+/** Two clusters saturate two CPUs, and their nodes then miss deadlines without any fault. */
+const LABS = availableParallelism() < 4 ? 1 : 2;
+/**
+ * Each case enlarges the bricks (findings/gluster-keeps-empty-handle-directories.sh), so a lab is replaced after this
+ * time. Otherwise a case's recovery time would depend on its position in the run.
+ */
+const LAB_LIFETIME_MS = 900_000;
 
 const {values} = parseArgs({
 	options: {
@@ -85,7 +93,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 			await using lab = await CrashLab.up(Number(values.files));
 			await runSeries(lab, {
 				remaining,
-				untilMs,
+				untilMs: Math.min(untilMs, performance.now() + LAB_LIFETIME_MS),
 				seed,
 				onResult: (result, evidence) => {
 					file.add(result);
@@ -97,7 +105,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 			log(`${countSeededBricks(lab.cluster.readDaemonOutput(lab.host(3)))} joins in this lab copied a brick`);
 		}
 	};
-	await Promise.all(Array.from({length: Number(values.labs ?? 2)}, work));
+	await Promise.all(Array.from({length: Number(values.labs ?? LABS)}, work));
 	log(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
 	if (values['no-report'] !== true) writeReport(all, file);
 	return failed;

@@ -220,6 +220,6 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 		'other-gluster': otherGluster,
 	};
 	const sorted = jobs[tier].toSorted((a, b) => b.load - a.load);
-	// The crash cases take most of an hour, and would delay every other result.
+	// The crash cases take over an hour, and would delay every other result.
 	return tier === 'soak' && isSelected('native-tests/crash/main.ts') ? [...sorted, crashes] : sorted;
 };
