@@ -29,7 +29,7 @@ const USAGE = `Usage: npm run test:crash -- [--continue] [--results FILE] [--lab
 `;
 const RESULTS = join(repositoryPath, 'crash-results.jsonl');
 /** Two clusters saturate two CPUs, and their nodes then miss deadlines without any fault. */
-const LABS = availableParallelism() < 4 ? 1 : 2;
+const DEFAULT_LABS = availableParallelism() < 4 ? 1 : 2;
 /**
  * Each case enlarges the bricks (findings/gluster-keeps-empty-handle-directories.sh), so a lab is replaced after this
  * time. Otherwise a case's recovery time would depend on its position in the run.
@@ -105,7 +105,7 @@ const runAllCases = async (seed: number, untilMs: number): Promise<number> => {
 			log(`${countSeededBricks(lab.cluster.readDaemonOutput(lab.host(3)))} joins in this lab copied a brick`);
 		}
 	};
-	await Promise.all(Array.from({length: Number(values.labs ?? LABS)}, work));
+	await Promise.all(Array.from({length: Number(values.labs ?? DEFAULT_LABS)}, work));
 	log(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
 	if (values['no-report'] !== true) writeReport(all, file);
 	return failed;
