@@ -13,6 +13,9 @@ import {close, O} from '../system/posix/files.ts';
 /** GlusterFS' internal directory at the top of a brick. */
 export const GLUSTERFS_DIRECTORY = '.glusterfs';
 
+/** With the volume ID appended: the directory at the top of a brick to which a heal moves outdated names. */
+export const ANONYMOUS_INODE_PREFIX = '.glusterfs-anonymous-inode-';
+
 /** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within this time can leave a ctime as it is. */
 export const RECENT_CTIME_S = 2;
 

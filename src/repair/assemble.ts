@@ -3,6 +3,7 @@ import {lookup} from 'node:dns/promises';
 import path from 'node:path';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {isLinkFaulty} from '../discovery/measure-link.ts';
+import {ANONYMOUS_INODE_PREFIX} from '../gluster/brick-tree.ts';
 import {type ControlPlane} from '../heal/assemble.ts';
 import {type PeerSender} from '../membership/keys/tls-client.ts';
 import {type StatusReport} from '../membership/report.ts';
@@ -15,6 +16,7 @@ import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
 import {type ServerSet} from '../membership/server-set.ts';
+import {AnonymousLinkRenamer} from './brick-health/anonymous-links.ts';
 import {LocalDisks} from './brick-health/local-disks.ts';
 import {BrickWithdrawal} from './brick-health/withdrawal.ts';
 import {Purger, type PurgerOptions} from './purge/purge.ts';
@@ -92,6 +94,11 @@ const createDiskMonitors = ({
 	return {disks, withdrawal};
 };
 
+const getAnonymousDirectory = ({state}: ControllerState): string | undefined =>
+	state?.brick == null
+		? undefined
+		: path.join(state.brick.directory, ANONYMOUS_INODE_PREFIX + state.set.filesystemId);
+
 /** Creates the parts. Nothing runs until the `tasks` are started. */
 export const assembleRepair = (dependencies: RepairDependencies) => {
 	const {settings, node, loop, changes, stateStore, keys, gluster, discovery, store, client} = dependencies;
@@ -155,6 +162,7 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 			'the check for reverted files': revertedFiles,
 			repairs,
 			'the dirty flag cleaner': new DirtyFlagCleaner(node, gluster.dirtyFlags),
+			'the link renamer': new AnonymousLinkRenamer(() => getAnonymousDirectory(node), node.ports.log),
 			'the disk space monitor': new FullDiskGuard(node),
 			'the disk monitors': disks,
 			'rollback detection': rollbackDetector,

@@ -12,7 +12,7 @@ import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {isBlamingForData} from '../../gluster/data-blame.ts';
 import {checkBrick} from '../../gluster/brick-directory.ts';
 import {readBrickTimes} from '../../gluster/brick-times.ts';
-import {GLUSTERFS_DIRECTORY} from '../../gluster/brick-tree.ts';
+import {ANONYMOUS_INODE_PREFIX, GLUSTERFS_DIRECTORY} from '../../gluster/brick-tree.ts';
 import {INTERNAL_METADATA} from '../../heal/metadata.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type NodeState} from '../../membership/node-state.ts';
@@ -49,7 +49,7 @@ const OBSOLETE_METADATA =
 const isUserPath = (path: BytePath): boolean =>
 	path !== INTERNAL_METADATA.directory &&
 	path !== GLUSTERFS_DIRECTORY &&
-	!path.startsWith(`${GLUSTERFS_DIRECTORY}-anonymous-inode-`);
+	!path.startsWith(ANONYMOUS_INODE_PREFIX);
 
 const isHistoryPath = (path: BytePath): boolean => {
 	const [top, name = ''] = splitNames(path);

@@ -7,7 +7,12 @@ import {linkSync, lstatSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
 import {TIMES_XATTR} from '../../gluster/brick-times.ts';
-import {getHandlePath, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../../gluster/brick-tree.ts';
+import {
+	ANONYMOUS_INODE_PREFIX,
+	getHandlePath,
+	GLUSTERFS_DIRECTORY,
+	INDICES_DIRECTORY,
+} from '../../gluster/brick-tree.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
 import {getIno} from '../../store/mirror/record.ts';
 import {descend, procFdPath} from '../../system/posix/blocking.ts';
@@ -131,7 +136,7 @@ const listComparedNames = ({fd}: BrickEntry, path: BytePath): readonly BytePath[
 	if (path === ANNOUNCEMENTS) return [];
 	const sorted = listNames(fd).sort();
 	const isInternal = (name: BytePath): boolean =>
-		name === GLUSTERFS_DIRECTORY || name.startsWith(`${GLUSTERFS_DIRECTORY}-anonymous-inode-`);
+		name === GLUSTERFS_DIRECTORY || name.startsWith(ANONYMOUS_INODE_PREFIX);
 	return path === '' ? sorted.filter(name => !isInternal(name)) : sorted;
 };
 

@@ -1,0 +1,99 @@
+/**
+ * Keeps a heal able to remove further names of a file from the local brick (GLUSTER.md G42).
+ *
+ * AFR removes an outdated name of an existing file by renaming it to the file's gfid in the anonymous inode directory.
+ * If an earlier name is still there, both are links to one file, and rename(2) succeeds without doing anything.
+ */
+import {type FSWatcher, watch} from 'node:fs';
+import {readdir, rename, stat, unlink} from 'node:fs/promises';
+import {basename, dirname, join} from 'node:path';
+import {describeError} from '../../system/errors.ts';
+import {hasErrorCode} from '../../system/posix/errno.ts';
+import {batchCalls} from '../../system/util/batch.ts';
+import {repeat} from '../../system/util/repeat.ts';
+
+/** The watches are renewed because the brick directory can be replaced, or its disk mounted again. */
+const RENEW_INTERVAL_MS = 3000;
+
+/** The first heal that needs the directory creates it, and the self-heal daemon removes its entries at any time. */
+const ignoreMissing = (error: unknown): undefined => {
+	if (!hasErrorCode(error, 'ENOENT')) throw error;
+};
+
+/**
+ * Renames each link to its gfid in upper case, which the self-heal daemon still parses and cleans up. The link cannot
+ * be removed here, because the heal may not have created the file's new name yet.
+ */
+const renameLinks = async (directory: string): Promise<void> => {
+	for (const entry of await readdir(directory, {withFileTypes: true})) {
+		const [from, to] = [join(directory, entry.name), join(directory, entry.name.toUpperCase())];
+		// AFR moves a directory from here to its new place, by this name.
+		if (entry.isDirectory() || from === to) continue;
+		// This rename also does nothing if the file has both names.
+		await rename(from, to)
+			.then(async () => unlink(from))
+			.catch(ignoreMissing);
+	}
+};
+
+/** Frees the name of each link in the anonymous inode directory as soon as a heal has used it. Errors are logged. */
+export class AnonymousLinkRenamer {
+	readonly #getDirectory: () => string | undefined;
+	readonly #log: (text: string) => void;
+	readonly #watchers: FSWatcher[] = [];
+	#stopLoop: (() => void) | undefined;
+	#problem = '';
+
+	/** @param getDirectory Returns the directory's path, which need not exist; undefined if this node has no brick. */
+	constructor(getDirectory: () => string | undefined, log: (text: string) => void) {
+		this.#getDirectory = getDirectory;
+		this.#log = log;
+	}
+
+	/** Starts watching, and renames the links that exist already. */
+	start(): void {
+		this.#stopLoop = repeat({intervalMs: RENEW_INTERVAL_MS}, async () => this.#run('renew'));
+		void this.#run('renew');
+	}
+
+	/** Stops watching. Does not wait for a call in progress, which a stalled disk would block. */
+	stop(): void {
+		this.#stopLoop?.();
+		this.#stopLoop = undefined;
+		this.#unwatch();
+	}
+
+	readonly #run = batchCalls(async (requests: ReadonlyArray<'renew' | 'rename'>): Promise<void> => {
+		const directory = this.#getDirectory();
+		if (directory === undefined) return this.#unwatch();
+		try {
+			try {
+				if (requests.includes('renew')) await this.#watch(directory).catch(ignoreMissing);
+			} finally {
+				await renameLinks(directory).catch(ignoreMissing);
+			}
+			this.#problem = '';
+		} catch (error) {
+			const problem = `heal: cannot rename the links in ${directory}: ${describeError(error)}`;
+			if (problem !== this.#problem) this.#log(problem);
+			this.#problem = problem;
+		}
+	});
+
+	async #watch(directory: string): Promise<void> {
+		// `watch` resolves the path on the main thread, which must not wait for the disk.
+		await stat(directory).catch(ignoreMissing);
+		this.#unwatch();
+		if (this.#stopLoop === undefined) return;
+		const add = (path: string, onEntry: (name: string | null) => unknown): void => {
+			// A failed watch closes itself, and the next renewal replaces it.
+			this.#watchers.push(watch(path, (_event, name) => onEntry(name)).on('error', () => undefined));
+		};
+		add(dirname(directory), name => name === basename(directory) && this.#run('renew'));
+		add(directory, async () => this.#run('rename'));
+	}
+
+	#unwatch(): void {
+		for (const watcher of this.#watchers.splice(0)) watcher.close();
+	}
+}
