@@ -85,22 +85,33 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
 });
 
-nativeTest(NEEDS, 'retains a former name that another node has linked again', async t => {
-	await using cluster = await Cluster.startServing(3, 3);
-	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h3.powerOff();
-	for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
-	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
-	await h2.shell(`cd ${ROOT}/d && ln b a`);
-	await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
-	const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
-	for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
-	await h3.powerOn();
-	await h3.startGlusterd();
-	await cluster.start(h3);
-	for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-	for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
-});
+nativeTest(
+	NEEDS,
+	'retains a former name that another node has linked again, but no removed link',
+	async t => {
+		await using cluster = await Cluster.startServing(3, 3);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await h1.shell(
+			`mkdir ${ROOT}/links && cd ${ROOT}/links && touch f && for n in $(seq 12); do ln f $n; done`,
+		);
+		await h3.powerOff();
+		for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
+		// A heal skips some of these removals (GLUSTER.md G42).
+		await h1.shell(`rm ${ROOT}/links/[0-9]*`);
+		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
+		await h2.shell(`cd ${ROOT}/d && ln b a`);
+		await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
+		const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
+		for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
+		await h3.powerOn();
+		await h3.startGlusterd();
+		await cluster.start(h3);
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
+		for (const host of [h1, h2, h3])
+			t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
+	},
+);
 
 nativeTest(NEEDS, 'a write removes the former name of a rename that left no record', async t => {
 	await using cluster = await Cluster.startServing(2, 1);

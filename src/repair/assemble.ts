@@ -117,7 +117,8 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		log: node.ports.log,
 		publish: store.invalidateLeases,
 	});
-	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames});
+	const anonymousLinks = new AnonymousLinkRenamer(() => getAnonymousDirectory(node), node.ports.log);
+	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames, anonymousLinks});
 	const repairs = makeRepairSchedule(settings, node, loop, gluster, {
 		onRepaired,
 		measureClockSkew: () => discovery.measureClockSkew(),
@@ -162,7 +163,7 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 			'the check for reverted files': revertedFiles,
 			repairs,
 			'the dirty flag cleaner': new DirtyFlagCleaner(node, gluster.dirtyFlags),
-			'the link renamer': new AnonymousLinkRenamer(() => getAnonymousDirectory(node), node.ports.log),
+			'the link renamer': anonymousLinks,
 			'the disk space monitor': new FullDiskGuard(node),
 			'the disk monitors': disks,
 			'rollback detection': rollbackDetector,

@@ -115,8 +115,9 @@ export class MemoryJournal implements JournalFiles {
 		return Promise.resolve([]);
 	}
 
-	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
+	async removeIfSame(path: Uint8Array, ino: string, keepsLastLink = false): Promise<boolean> {
 		const name = Buffer.from(path).toString();
+		if (keepsLastLink && [...this.states_.values()].filter(each => each.ino === ino).length < 2) return false;
 		return Promise.resolve(this.states_.get(name)?.ino === ino && this.states_.delete(name));
 	}
 }

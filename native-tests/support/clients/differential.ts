@@ -43,6 +43,14 @@ interface TestNode {
 const waitForMirror = async ({host, agent}: TestNode): Promise<ReadCounts> =>
 	readUntilMirrorServes(host, async () => agent.run('list', 'quiet'));
 
+/** Waits until a heal has removed a name from the host's brick, and hekafsd has renamed the link that this leaves. */
+const waitForRemoval = async (host: Host, path: string): Promise<unknown> => {
+	const script = `cd /var/lib/hekafs/bricks/* && { ls "$1"; find .glusterfs-anon* -maxdepth 1 -type f -name '*[a-f]*'; true; }`;
+	return waitFor(async () => (await host.shell(script, [path])) === '', {
+		what: `the brick of ${host.name} has lost ${path}`,
+	});
+};
+
 /** Returns an answer as JSON, without the link count of anything but a directory. */
 const omitLinkCount = (answer: Answer): string =>
 	JSON.stringify(answer).replace(/("size":\d+),"nlink":\d+/, '$1');
@@ -199,6 +207,10 @@ class Comparison {
 		// While it heals, the brick of h1 has both names (GLUSTER.md G39). The link count must be right after the partition.
 		await this.#compare(writer, ['rename', 'b/b', 'b/a']);
 		await this.#compare(reader, ['stat', 'b/a']);
+		// The heal of a second rename must also remove the former name (GLUSTER.md G42).
+		await waitForRemoval(reader.host, 'b/b');
+		await this.#compare(writer, ['rename', 'b/a', 'b/c']);
+		await waitForRemoval(reader.host, 'b/a');
 		await this.#updateTree();
 		for (let i = 0; i < 12; i++) {
 			if (i < 4) await this.#readSlowly();

@@ -9,6 +9,10 @@
  * A client may since have removed or replaced the file at its new name. The former name is then the only one, and its
  * removal deletes the file. That requires a successful rename of this very file out of this very directory, and no later
  * change of the file: a client may have linked it, or reused the former name for new content.
+ *
+ * A removed hard link (G42) is proved like a rename, but only by the removal that was known before the name was seen. A
+ * later one would also match a program that keeps linking and removing the name, as a lock. A later change of
+ * the file refutes the proof, since a client may have reused the name for new content.
  */
 import {
 	type FileState,
@@ -27,13 +31,15 @@ interface LinkName {
 	readonly directory: string | undefined;
 }
 
-/** A file that has, or has had, both names of a recorded rename. */
+/** A file that has, or has had, both names of a recorded rename, or that has a removed link. */
 export interface DoubleName {
 	readonly ino: string;
 	readonly from: LinkName;
 	readonly to: LinkName;
 	/** The file's present state, if it no longer has the name `to`. */
 	readonly deleted?: FileState | undefined;
+	/** For a removed link: the time of the record. `to` then equals `from`. */
+	readonly unlinkedAtMs?: number;
 }
 
 /** Where a record stands in the history of the cluster. */
@@ -73,9 +79,15 @@ const mayHaveAssigned = (record: JournalRecord, name: LinkName, ino: string): bo
 const mayHaveChanged = ({path, inodes}: JournalRecord, name: LinkName, ino: string): boolean =>
 	inodes?.[0] == null ? isAt(path, name) : inodes[0] === ino;
 
-/** Whether a rename certainly took this name from the file `ino`. The recorded path alone may be outdated. */
-const hasMoved = ({errno, after, inodes}: JournalRecord, name: LinkName, ino: string): boolean =>
-	errno === 0 && after?.ino === ino && name.directory !== undefined && inodes?.[1] === name.directory;
+const isNameChange = ({operation, to}: JournalRecord): boolean => operation === 'unlink' || to !== null;
+
+/** Whether a record's `path` was in the directory of this name. The recorded path alone may be outdated. */
+const isInDirectory = ({inodes}: JournalRecord, name: LinkName): boolean =>
+	name.directory !== undefined && inodes?.[1] === name.directory;
+
+/** Whether a rename certainly took this name from the file `ino`. */
+const hasMoved = (record: JournalRecord, name: LinkName, ino: string): boolean =>
+	record.errno === 0 && record.after?.ino === ino && isInDirectory(record, name);
 
 /** Whether two states have the same inode number, size and modification time. */
 export const isSameState = (one: FileState, other: FileState | null | undefined): boolean =>
@@ -102,7 +114,7 @@ export class FormerNameProof {
 
 	/** Consumes a node's journal entries, in order, in any number of parts. */
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
-		const {ino, from, to, deleted} = this.#names;
+		const {ino, from, to, deleted, unlinkedAtMs} = this.#names;
 		const isDeleted = deleted !== undefined;
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
@@ -116,10 +128,18 @@ export class FormerNameProof {
 			const losesNewName = lost?.ino === ino && lost.name === to.path;
 			this.#hasLostNewName ||= losesNewName;
 			this.#isStateRecorded ||= isDeleted && isSameState(deleted, record.after);
-			if (record.operation === 'rename' && isAt(record.path, from) && isAt(record.to, to)) {
+			if (record.operation === 'unlink' && losesNewName && record.timeMs === unlinkedAtMs) {
+				if (isInDirectory(record, from)) this.#renames.push(position);
+			} else if (
+				unlinkedAtMs === undefined &&
+				record.operation === 'rename' &&
+				isAt(record.path, from) &&
+				isAt(record.to, to)
+			) {
 				if (!isDeleted || hasMoved(record, from, ino)) this.#renames.push(position);
 			} else if (
 				mayHaveAssigned(record, from, ino) ||
+				(unlinkedAtMs !== undefined && !isNameChange(record) && mayHaveChanged(record, from, ino)) ||
 				(isDeleted ? !losesNewName && mayHaveChanged(record, from, ino) : mayHaveAssigned(record, to, ino))
 			)
 				this.#assignments.push(position);

@@ -28,7 +28,8 @@ export interface FormerNameOptions {
 
 /** A rename whose two names refer to one file, or did so until a client deleted the file at the new name. */
 export interface Suspect extends DoubleName {
-	readonly rename: Rename;
+	/** Absent for a removed link. */
+	readonly rename?: Rename;
 }
 
 /** Tracks renames, and removes former names that `FormerNameProof` confirms. */
@@ -119,7 +120,8 @@ export class FormerNameRemover {
 			await sleep(clock, Math.max(0, recordedAtMs - clock.now()));
 			await follower.readToEnd();
 		}
-		for (const {suspect, proof} of proofs) if (!proof.holds) this.#refuted.set(suspect.rename, suspect.ino);
+		for (const {suspect, proof} of proofs)
+			if (!proof.holds && suspect.rename !== undefined) this.#refuted.set(suspect.rename, suspect.ino);
 		return proofs.filter(({proof}) => proof.holds).map(({suspect}) => suspect);
 	}
 
@@ -128,12 +130,12 @@ export class FormerNameRemover {
 	 * the change.
 	 * @returns Whether this call removed the name; undefined if writes are not allowed now.
 	 */
-	async remove({ino, from, to, deleted}: DoubleName): Promise<boolean | undefined> {
+	async remove({ino, from, to, deleted, unlinkedAtMs}: DoubleName): Promise<boolean | undefined> {
 		const path = pathToBytes(from.path);
 		const isRemoved = await this.#options.journal.writing(async files => {
 			const [current] = await files.states([deleted === undefined ? to.path : from.path]);
 			const isUnchanged = deleted === undefined ? current?.ino === ino : isSameState(deleted, current);
-			return isUnchanged && files.removeIfSame(path, ino);
+			return isUnchanged && files.removeIfSame(path, ino, unlinkedAtMs !== undefined);
 		});
 		if (isRemoved === true)
 			this.#options.log(`heal: removed a file that GlusterFS had resurrected: ${escapePath(path)}`);

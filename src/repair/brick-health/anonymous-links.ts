@@ -14,6 +14,11 @@ import {repeat} from '../../system/util/repeat.ts';
 
 /** The watches are renewed because the brick directory can be replaced, or its disk mounted again. */
 const RENEW_INTERVAL_MS = 3000;
+/** Maximum number of files remembered; the oldest are evicted. */
+const FILES_MAX = 8192;
+
+/** GlusterFS uses the second half of a gfid as the inode number (`gfid_to_ino`). */
+const toIno = (gfid: string): string => gfid.replaceAll('-', '').slice(-16).toLowerCase();
 
 /** The first heal that needs the directory creates it, and the self-heal daemon removes its entries at any time. */
 const ignoreMissing = (error: unknown): undefined => {
@@ -24,11 +29,13 @@ const ignoreMissing = (error: unknown): undefined => {
  * Renames each link to its gfid in upper case, which the self-heal daemon still parses and cleans up. The link cannot
  * be removed here, because the heal may not have created the file's new name yet.
  */
-const renameLinks = async (directory: string): Promise<void> => {
+const renameLinks = async (directory: string, onLink: (ino: string) => void): Promise<void> => {
 	for (const entry of await readdir(directory, {withFileTypes: true})) {
 		const [from, to] = [join(directory, entry.name), join(directory, entry.name.toUpperCase())];
 		// AFR moves a directory from here to its new place, by this name.
-		if (entry.isDirectory() || from === to) continue;
+		if (entry.isDirectory()) continue;
+		onLink(toIno(entry.name));
+		if (from === to) continue;
 		// This rename also does nothing if the file has both names.
 		await rename(from, to)
 			.then(async () => unlink(from))
@@ -41,6 +48,7 @@ export class AnonymousLinkRenamer {
 	readonly #getDirectory: () => string | undefined;
 	readonly #log: (text: string) => void;
 	readonly #watchers: FSWatcher[] = [];
+	readonly #seen = new Set<string>();
 	#stopLoop: (() => void) | undefined;
 	#problem = '';
 
@@ -63,14 +71,25 @@ export class AnonymousLinkRenamer {
 		this.#unwatch();
 	}
 
+	/**
+	 * Whether a heal has removed a name of this file from the local brick, and so may have missed another one.
+	 * @param ino 16 hexadecimal digits.
+	 */
+	hasSeen(ino: string): boolean {
+		return this.#seen.has(ino);
+	}
+
 	readonly #run = batchCalls(async (requests: ReadonlyArray<'renew' | 'rename'>): Promise<void> => {
 		const directory = this.#getDirectory();
-		if (directory === undefined) return this.#unwatch();
+		if (directory === undefined) {
+			this.#unwatch();
+			return;
+		}
 		try {
 			try {
 				if (requests.includes('renew')) await this.#watch(directory).catch(ignoreMissing);
 			} finally {
-				await renameLinks(directory).catch(ignoreMissing);
+				await renameLinks(directory, ino => this.#remember(ino)).catch(ignoreMissing);
 			}
 			this.#problem = '';
 		} catch (error) {
@@ -91,6 +110,10 @@ export class AnonymousLinkRenamer {
 		};
 		add(dirname(directory), name => name === basename(directory) && this.#run('renew'));
 		add(directory, async () => this.#run('rename'));
+	}
+
+	#remember(ino: string): void {
+		if (this.#seen.add(ino).size > FILES_MAX) this.#seen.delete(this.#seen.keys().next().value!);
 	}
 
 	#unwatch(): void {

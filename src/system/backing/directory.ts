@@ -578,12 +578,14 @@ export class BackingDirectory {
 	 * Removes a file or empty directory only if its inode number is `ino`. A file that replaces it meanwhile is
 	 * preserved; after a crash, that needs `completeRemovals`.
 	 * @param ino 16 hexadecimal digits.
+	 * @param keepsLastLink Whether to remove the name only if the file has another one.
 	 * @returns Whether the file was removed.
 	 */
-	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
+	async removeIfSame(path: Uint8Array, ino: string, keepsLastLink = false): Promise<boolean> {
 		const name = splitPath(path).at(-1) ?? DOT;
 		const removed = await this.#beneath(getParentPath(path), DIRECTORY, async directory => {
 			if (!(await this.#lookUp(directory, name)) || decodeStatx(this.#attributes).ino !== ino) return false;
+			if (keepsLastLink && this.#attributes.readUInt32LE(STATX.nlink) < 2) return false;
 			const original = procFdPath(directory, name);
 			if ((decodeStatx(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(original));
 			return removeViaRename(await this.#openRoot(), path, original, ino);

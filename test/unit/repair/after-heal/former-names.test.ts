@@ -10,6 +10,7 @@ import {
 	SEGMENTS_MAX,
 } from '../../../../src/store/journal/format.ts';
 import {Errno} from '../../../../src/system/posix/errno.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {FormerNameRemover} from '../../../../src/repair/after-heal/former-names.ts';
 import {makeFileState, makeJournalRecord, MemoryJournal} from '../../../support/memory-journal.ts';
 import {uuidOf} from '../../../support/sets.ts';
@@ -124,6 +125,21 @@ test('retains both names if records since the rename may have been pruned', asyn
 	];
 	t.true(await isRemoved([seen(2, 1), RENAME], prunedUntil(1)));
 	t.false(await isRemoved([seen(2, 1), RENAME], prunedUntil(9)));
+});
+
+test('retains a link that serves as a lock, although its last record is a removal', async t => {
+	const {ino} = makeFileState();
+	const unlink = (minute: number): Buffer =>
+		change(minute, 'link', 'd/a', '', {
+			operation: 'unlink',
+			to: null,
+			after: null,
+			inodes: [ino, DIRECTORY, null],
+		});
+	const {files, remover} = await setUp([unlink(1), change(2, 'link', 'd/b', 'd/a'), unlink(3)]);
+	const from = {path: assumeBytePath('d/a'), directory: DIRECTORY};
+	const seenAfter = [1, 3].map(minute => ({ino, from, to: from, unlinkedAtMs: minute * 60_000}));
+	t.deepEqual(await remover.prove(files, seenAfter), seenAfter.slice(1));
 });
 
 test('reads the journals only once for a legitimate link', async t => {

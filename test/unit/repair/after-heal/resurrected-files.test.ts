@@ -26,11 +26,13 @@ const named = (operation: 'rename' | 'link', path: string, to: string) =>
  * @param names Hard links to one file.
  * @param journals The journals of two nodes, in reading order.
  * @param meanwhile Records that arrive while the journals are being read.
+ * @param isHealed Whether a heal has removed a name of the file from the local brick.
  */
 const runCleaner = async (
 	names: readonly string[],
 	journals: readonly JournalRecord[][],
 	meanwhile: readonly JournalRecord[] = [],
+	isHealed = true,
 ): Promise<string[]> => {
 	const news = [[], meanwhile];
 	const files = new MemoryJournal();
@@ -56,6 +58,7 @@ const runCleaner = async (
 		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as ControllerState,
 		journal,
 		formerNames,
+		anonymousLinks: {hasSeen: () => isHealed},
 	});
 	for (const [i, records] of journals.entries()) {
 		const directory = getJournalDirectory(uuidOf(i + 1));
@@ -141,6 +144,28 @@ test('removes a resurrected file unless a user has changed it since', async t =>
 	t.deepEqual(await runCleaner(['a'], [removed], [at(7, {path})]), ['a']);
 });
 
+const unlinked = (timeMs: number, path: string, directory = DIRECTORY.ino): JournalRecord =>
+	at(timeMs, {operation: 'unlink', path: Buffer.from(path), after: null, inodes: [INO, directory, null]});
+
+test('removes resurrected hard links, except for the last link', async t => {
+	const journal = [at(1, named('link', 'f', 'a')), unlinked(2, 'a'), unlinked(3, 'b')];
+	t.deepEqual(await runCleaner(['a', 'b', 'f'], [journal]), ['f']);
+	t.deepEqual(await runCleaner(['a'], [journal]), ['a']);
+	t.deepEqual(await runCleaner(['a', 'f'], [journal], [], false), ['a', 'f'], 'without a heal');
+});
+
+test('retains a removed hard link that a user may have created again', async t => {
+	const linked = at(3, named('link', 'f', 'a'));
+	for (const [title, journals] of Object.entries({
+		'a later write': [[unlinked(2, 'a'), at(3, {operation: 'write', inodes: [INO, null, null]})]],
+		'a later link': [[unlinked(2, 'a'), linked]],
+		'a link by a node whose clock is behind': [[linked], [unlinked(4, 'a')]],
+		'a removal in another directory': [[unlinked(2, 'a', OTHER.ino)]],
+		'a failed removal': [[{...unlinked(2, 'a'), errno: Math.abs(Errno.ENOTCONN)}]],
+	}))
+		t.deepEqual(await runCleaner(['a', 'f'], journals), ['a', 'f'], title);
+});
+
 test('completes interrupted removals on a config server, and counts the restored files', async t => {
 	const files = new MemoryJournal();
 	files.completeRemovals = async () => Promise.resolve([Buffer.from('a')]);
@@ -155,6 +180,7 @@ test('completes interrupted removals on a config server, and counts the restored
 		node: {self: uuidOf(1), ports: {log}} as unknown as ControllerState,
 		journal,
 		formerNames: new FormerNameRemover({journal, clock: realClock, log, publish: journal.catchUp}),
+		anonymousLinks: {hasSeen: () => false},
 	});
 	t.is(await cleaner.remove(setOf(1, [1])), 1);
 	t.is(await cleaner.remove(setOf(1, [2])), 0);

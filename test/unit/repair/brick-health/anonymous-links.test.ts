@@ -19,7 +19,7 @@ const startRenamer = (t: ExecutionContext) => {
 		renamer.stop();
 		fs.rmSync(brick, {recursive: true});
 	});
-	return {brick, directory, logged};
+	return {brick, directory, logged, renamer};
 };
 
 test('lets a heal remove every name of a file, and retains one link and all directories', async t => {
@@ -35,6 +35,14 @@ test('lets a heal remove every name of a file, and retains one link and all dire
 	t.deepEqual(fs.readdirSync(directory).sort(), ['GFID', 'dir-gfid']);
 	t.is(fs.readFileSync(join(directory, 'GFID'), 'utf8'), 'content');
 	t.deepEqual(logged, []);
+});
+
+test('reports the inode number of a link that an earlier hekafsd has renamed', async t => {
+	const {directory, renamer} = startRenamer(t);
+	fs.mkdirSync(directory);
+	fs.writeFileSync(join(directory, '5C409EA4-E1FD-40F8-84C6-68D11D5F1978'), '');
+	await until('the link is seen', () => renamer.hasSeen('84c668d11d5f1978'));
+	t.false(renamer.hasSeen('5c409ea4e1fd40f8'));
 });
 
 test('logs an error, and continues in a brick directory that was replaced', async t => {

@@ -226,8 +226,8 @@ test('removeIfSame: removes only the given inode, and a directory only if it is 
 	await using backing = openBacking({root});
 	const inoOf = async (path: string): Promise<string> =>
 		(await stat(join(root, path), {bigint: true})).ino.toString(16).padStart(16, '0');
-	const remove = async (path: string, ino: string): Promise<boolean> =>
-		backing.call('removeIfSame', [Buffer.from(path), ino], T);
+	const remove = async (path: string, ino: string, keepsLastLink = false): Promise<boolean> =>
+		backing.call('removeIfSame', [Buffer.from(path), ino, keepsLastLink], T);
 
 	const [file, directory, sub] = [await inoOf('d/f'), await inoOf('d'), await inoOf('d/sub')];
 	t.false(await remove('d/f', sub), 'another file');
@@ -235,7 +235,8 @@ test('removeIfSame: removes only the given inode, and a directory only if it is 
 	t.false(await remove('absent/f', file));
 	t.false(await remove('d', directory), 'not empty');
 	t.deepEqual((await readdir(join(root, 'd'))).toSorted(), ['f', 'sub']);
-	t.true(await remove('d/f', file));
+	t.true(await remove('d/f', file, true));
+	t.false(await remove('other-name', file, true), 'the last link');
 	t.true(await remove('d/sub', sub));
 	t.true(await remove('d', directory));
 	t.deepEqual((await readdir(root)).toSorted(), ['.hekafs', 'other-name']);
