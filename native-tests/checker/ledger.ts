@@ -13,7 +13,15 @@ export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
  * - `make`, `remove`: create and remove one of the node's own files
  */
 export type Action =
-	'stage' | 'set' | 'commit' | 'read' | 'offline-read' | 'claim' | 'append' | 'make' | 'remove';
+	| 'stage'
+	| 'set'
+	| 'commit'
+	| 'read'
+	| 'offline-read'
+	| 'claim'
+	| 'append'
+	| 'make'
+	| 'remove';
 
 /**
  * Returns the temporary name of a register's value. Each value has its own, because a rename with an unknown outcome

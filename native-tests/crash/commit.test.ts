@@ -18,7 +18,11 @@ import {waitFor} from '../support/wait-for.ts';
 
 const STEPS = [...COMMIT_STEPS.undecided, ...COMMIT_STEPS.decided];
 type CommitFault =
-	'kill' | 'power cut' | 'stall' | 'power cut of another server' | 'power cut of all servers';
+	| 'kill'
+	| 'power cut'
+	| 'stall'
+	| 'power cut of another server'
+	| 'power cut of all servers';
 
 /** The small run interrupts a commit before its decision, and at three steps after it. */
 const SMALL: Record<CommitFault, typeof STEPS> = {

@@ -117,7 +117,8 @@ const connectServiceManager = (
 
 /** Messages of the child to its parent, over the IPC channel. */
 type ChildMessage =
-	{readonly kind: 'mounted'; readonly text: string} | {readonly kind: 'failed'; readonly text: string};
+	| {readonly kind: 'mounted'; readonly text: string}
+	| {readonly kind: 'failed'; readonly text: string};
 
 const isChildMessage = (value: unknown): value is ChildMessage =>
 	typeof value === 'object' && value !== null && 'kind' in value && 'text' in value;

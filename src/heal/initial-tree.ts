@@ -8,7 +8,8 @@ import {type Server} from '../membership/server-set.ts';
 
 /** `path` is relative to the root, and separated by `/`. */
 export type InitialFile = {readonly path: string; readonly mode: number} & (
-	{readonly kind: 'dir'} | {readonly kind: 'file'; readonly content: string}
+	| {readonly kind: 'dir'}
+	| {readonly kind: 'file'; readonly content: string}
 );
 
 export interface InitialTreeOptions {

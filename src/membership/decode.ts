@@ -2,7 +2,8 @@
 import {type z} from 'zod';
 
 export type Decoded<T> =
-	{readonly ok: true; readonly value: T} | {readonly ok: false; readonly problem: string};
+	| {readonly ok: true; readonly value: T}
+	| {readonly ok: false; readonly problem: string};
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
 /** How many schema errors are quoted. */

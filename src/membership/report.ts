@@ -64,7 +64,8 @@ interface MirrorReport {
 	 * may see the path.
 	 */
 	readonly largest?:
-		ReadonlyArray<{readonly path: string; readonly bytes: number; readonly isListable: boolean}> | undefined;
+		| ReadonlyArray<{readonly path: string; readonly bytes: number; readonly isListable: boolean}>
+		| undefined;
 }
 
 export interface PluginsReport {

@@ -18,7 +18,11 @@ import {SimulatedMachine} from './simulated-machine.ts';
 
 /** What the network does with one request. */
 export type Delivery =
-	'delivered' | 'lost' | 'response lost' | {readonly delayMs: number} | {readonly duplicateAfterMs: number};
+	| 'delivered'
+	| 'lost'
+	| 'response lost'
+	| {readonly delayMs: number}
+	| {readonly duplicateAfterMs: number};
 
 export interface ClusterOptions {
 	readonly nodes: number;

@@ -48,7 +48,8 @@ export interface DaemonEnvironment {
 
 /** A request from one daemon to another. */
 export type SimulatedMessage =
-	PeerRequest | {readonly kind: 'change'; readonly change: SetChange; readonly question: ChangeCommand};
+	| PeerRequest
+	| {readonly kind: 'change'; readonly change: SetChange; readonly question: ChangeCommand};
 
 const messageName = (message: SimulatedMessage): string =>
 	message.kind === 'change' ? message.question.kind : message.kind;

@@ -38,7 +38,12 @@ export class RandomCalls {
 
 	/** Returns an integer from 0 to `limit - 1`. */
 	below(limit: number): number {
-		return createHash('sha256').update(`${this.#seed} ${this.#draws++}`).digest().readUInt32BE() % limit;
+		return (
+			createHash('sha256')
+				.update(`${this.#seed} ${this.#draws++}`)
+				.digest()
+				.readUInt32BE() % limit
+		);
 	}
 
 	/** Returns one item of a non-empty list. */

@@ -10,7 +10,8 @@ import {type StatusReport} from '../../membership/report.ts';
 
 /** An observed value, or the reason why it is unknown. An unknown value never counts as healthy. */
 export type Observed<T> =
-	{readonly kind: 'seen'; readonly value: T} | {readonly kind: 'unseen'; readonly problem: string};
+	| {readonly kind: 'seen'; readonly value: T}
+	| {readonly kind: 'unseen'; readonly problem: string};
 
 /** The state of a daemon. `unresponsive`: its process exists but does not answer. */
 export type ServiceObservation =

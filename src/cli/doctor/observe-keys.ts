@@ -28,7 +28,9 @@ const withInMemoryMerge = ({key, keyring}: Credentials): Credentials & {keyring:
 });
 
 export type LoadedKeys =
-	{readonly kind: 'loaded'; readonly credentials: Credentials} | {readonly kind: 'none'} | KeyFault;
+	| {readonly kind: 'loaded'; readonly credentials: Credentials}
+	| {readonly kind: 'none'}
+	| KeyFault;
 
 /**
  * Loads this node's key and keyring as hekafsd would at its start.

@@ -42,7 +42,8 @@ export type BrickTask = z.infer<typeof brickTaskSchema>;
 
 /** What scrub-process.ts runs. Only the node itself lists its mirror. */
 export type ProcessTask =
-	BrickTask | {readonly kind: 'list-mirror'; readonly after: BytePath | null; readonly verifies: boolean};
+	| BrickTask
+	| {readonly kind: 'list-mirror'; readonly after: BytePath | null; readonly verifies: boolean};
 
 /** A part of a listing. `next` is as in `ScanReply`. */
 export interface ListPage<T> {

@@ -20,7 +20,8 @@ export const brickSeedRequestSchema: z.ZodType<BrickSeedRequest> = z.object({
 
 /** An entry of the archive, with what the receiver must find after extracting it. */
 export type SentEntry =
-	{readonly path: BytePath; readonly digest: string} | {readonly path: BytePath; readonly linkOf: BytePath};
+	| {readonly path: BytePath; readonly digest: string}
+	| {readonly path: BytePath; readonly linkOf: BytePath};
 
 /** Describes the archive of one pass. Paths are relative to the brick. */
 export interface SeedSummary {

@@ -181,7 +181,13 @@ export interface RecordedPurge {
 }
 
 export type HistoryChange =
-	EntryChange | InodeChange | HistoryGap | CompletedScan | PrunedNames | ClockPeriod | RecordedPurge;
+	| EntryChange
+	| InodeChange
+	| HistoryGap
+	| CompletedScan
+	| PrunedNames
+	| ClockPeriod
+	| RecordedPurge;
 
 /** Who made a change. Both fields are absent for the findings of a scan. */
 export interface ChangeAuthor {

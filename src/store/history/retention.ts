@@ -160,7 +160,8 @@ const buildAccountTree = (accounts: ReadonlyMap<string, readonly PastState[]>): 
 
 /** Something that gets one share: the states of one path, or a group that divides its share again. */
 type Claim = {readonly bytes: number} & (
-	{readonly states: readonly PastState[]} | {readonly members: readonly Claim[]}
+	| {readonly states: readonly PastState[]}
+	| {readonly members: readonly Claim[]}
 );
 
 const toGroup = (members: readonly Claim[]): Claim => ({

@@ -189,14 +189,12 @@ export const escapePath = (path: Uint8Array): string => {
 				byte < 0x20 || byte > 0x7e || byte === 0x5c ? escapeByte(byte) : String.fromCharCode(byte),
 			)
 			.join('');
-	return (
-		text
-			.replaceAll('\\', '\\\\')
-			// oxlint-disable-next-line no-control-regex -- they must not reach a terminal
-			.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]/g, character =>
-				[...Buffer.from(character)].map(escapeByte).join(''),
-			)
-	);
+	return text
+		.replaceAll('\\', '\\\\')
+		// oxlint-disable-next-line no-control-regex -- they must not reach a terminal
+		.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]/g, character =>
+			[...Buffer.from(character)].map(escapeByte).join(''),
+		);
 };
 
 /** Escapes a path like `escapePath`. The root is `.`. */

@@ -45,7 +45,8 @@ export interface LeasesOptions
 	readonly gate: Gate;
 	/** Returns the private mount in use, if any. */
 	readonly mount: () =>
-		{readonly generation: number; backingFor(user: 'lease' | 'member-lock'): Backing} | undefined;
+		| {readonly generation: number; backingFor(user: 'lease' | 'member-lock'): Backing}
+		| undefined;
 	/** Called before the announcements of writers that are gone are removed. Never rejects. */
 	readonly onAbandoned: (periods: readonly AnnouncedPeriod[]) => Promise<void>;
 	readonly log: (text: string) => void;

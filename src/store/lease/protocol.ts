@@ -55,10 +55,7 @@ export const listScopesOfPath = (path: BytePath): readonly Scope[] => {
 };
 
 /** Whether any of `scopes` has a file in common with `scope`. */
-export const overlapsScope = (
-	scopes: Pick<readonly Scope[], 'length' | 'includes'>,
-	scope: Scope,
-): boolean =>
+export const overlapsScope = (scopes: Pick<readonly Scope[], 'length' | 'includes'>, scope: Scope): boolean =>
 	scope === WHOLE_TREE ? scopes.length > 0 : scopes.includes(scope) || scopes.includes(WHOLE_TREE);
 
 /**

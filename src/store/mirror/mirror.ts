@@ -38,7 +38,8 @@ export interface MirrorOverlay {
 export interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
-		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
+		| (MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined})
+		| undefined;
 	scaleInterval(intervalMs: number): number;
 }
 

@@ -31,7 +31,8 @@ export interface TransactionNode {
 		readonly atStep?: ((at: PausePoint) => Promise<void>) | undefined;
 	};
 	readonly current:
-		{readonly generation: number; backingFor(user: 'transaction' | 'barrier'): Backing} | undefined;
+		| {readonly generation: number; backingFor(user: 'transaction' | 'barrier'): Backing}
+		| undefined;
 }
 
 /**

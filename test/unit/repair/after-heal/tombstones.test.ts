@@ -36,23 +36,23 @@ const isGone = (
 };
 
 test('treats a removed file as gone unless it was changed since', t => {
-	t.true(isGone(ino, [[A, [removed(2)]], [B, [written(1)]]])); // prettier-ignore
-	t.false(isGone(ino, [[A, [removed(2)]], [B, [written(7)]]])); // prettier-ignore
+	t.true(isGone(ino, [[A, [removed(2)]], [B, [written(1)]]])); // oxfmt-ignore
+	t.false(isGone(ino, [[A, [removed(2)]], [B, [written(7)]]])); // oxfmt-ignore
 });
 
 test('orders events causally despite clock skew', t => {
-	t.false(isGone(ino, [[A, [removed(9)]], [B, [makeSeen(A, 9), written(7)]]])); // prettier-ignore
-	t.true(isGone(ino, [[A, [makeSeen(B, 7), removed(2)]], [B, [written(7)]]])); // prettier-ignore
-	t.false(isGone(ino, [[A, [makeSeen(B, 7), removed(2)]], [B, [written(7), written(8)]]])); // prettier-ignore
+	t.false(isGone(ino, [[A, [removed(9)]], [B, [makeSeen(A, 9), written(7)]]])); // oxfmt-ignore
+	t.true(isGone(ino, [[A, [makeSeen(B, 7), removed(2)]], [B, [written(7)]]])); // oxfmt-ignore
+	t.false(isGone(ino, [[A, [makeSeen(B, 7), removed(2)]], [B, [written(7), written(8)]]])); // oxfmt-ignore
 });
 
 test('with pruned records, trusts a removal seen while following but not an older one', t => {
-	t.true(isGone(ino, [[A, []], [B, [written(1)]]])); // prettier-ignore
-	t.false(isGone(ino, [[A, []], [B, [written(7)]]])); // prettier-ignore
+	t.true(isGone(ino, [[A, []], [B, [written(1)]]])); // oxfmt-ignore
+	t.false(isGone(ino, [[A, []], [B, [written(7)]]])); // oxfmt-ignore
 	const header: SegmentItem = {kind: 'header', header: {node: B, run: 1, first: 1, cleanly: true}};
 	const cut = [...Array.from({length: SEGMENTS_MAX}, () => header), makeEntry(5, {path: null})];
-	const journals = [[A, [removed(2)]], [B, cut]] as const; // prettier-ignore
+	const journals = [[A, [removed(2)]], [B, cut]] as const; // oxfmt-ignore
 	t.true(isGone(ino, journals, {followedSinceMs: 1}));
 	t.false(isGone(ino, journals, {followedSinceMs: 3}));
-	t.true(isGone(ino, [[A, [removed(2)]], [B, cut.slice(1)]], {followedSinceMs: 3})); // prettier-ignore
+	t.true(isGone(ino, [[A, [removed(2)]], [B, cut.slice(1)]], {followedSinceMs: 3})); // oxfmt-ignore
 });
