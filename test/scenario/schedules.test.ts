@@ -1,6 +1,6 @@
 /**
  * Runs schedules of server set changes, crashes, partitions and faulty messages against the real code of src/heal/.
- * HEKAFS_SCHEDULES is the number of random schedules, and HEKAFS_SEED the seed of the first.
+ * HEKAFS_SCHEDULES is the least number of random schedules, and HEKAFS_SEED the seed of the first.
  */
 import test from 'ava';
 import {isOrphaned} from '../../src/heal/reconfigure/finalize.ts';
@@ -32,8 +32,8 @@ const EXPECTED_EVENTS = {
 	delayedRequests: /delayMs/,
 	duplicatedRequests: /duplicateAfterMs/,
 };
-/** With fewer schedules, an event may be absent by chance. */
-const MIN_COUNT_FOR_ALL_EVENTS = 500;
+/** A short run may lack an event by chance, so it continues for up to this many schedules. */
+const MAX_COUNT_FOR_ALL_EVENTS = 500;
 
 /** Returns the message of the invariant that a bug violates in a schedule, if any. */
 const findViolation = async (schedule: Schedule, bug: PlantedBug): Promise<string | undefined> => {
@@ -49,9 +49,11 @@ const findViolation = async (schedule: Schedule, bug: PlantedBug): Promise<strin
 test.serial('no schedule violates P1, P2 or P3, and each converges', async t => {
 	// run-tests runs this test at idle priority.
 	t.timeout(3000 * Math.max(COUNT, 1000));
-	const counts = new Map<string, number>();
+	const counts = new Map(Object.keys(EXPECTED_EVENTS).map(event => [event, 0]));
+	const listAbsent = (): string[] => [...counts].flatMap(([event, count]) => (count === 0 ? event : []));
 	let writes = 0;
-	for (let seed = SEED; seed < SEED + COUNT; seed++) {
+	let seed = SEED;
+	for (; seed - SEED < COUNT || (listAbsent().length > 0 && seed - SEED < MAX_COUNT_FOR_ALL_EVENTS); seed++) {
 		const run = new ScheduleRun(randomSchedule(seed));
 		const {cluster, writers} = run;
 		try {
@@ -62,11 +64,11 @@ test.serial('no schedule violates P1, P2 or P3, and each converges', async t => 
 		}
 		writes += writers.written;
 		for (const [event, pattern] of Object.entries(EXPECTED_EVENTS))
-			counts.set(event, (counts.get(event) ?? 0) + cluster.log.filter(line => pattern.test(line)).length);
+			counts.set(event, counts.get(event)! + cluster.log.filter(line => pattern.test(line)).length);
 	}
-	t.log(`seeds ${SEED} to ${SEED + COUNT - 1}`, {writes, ...Object.fromEntries(counts)});
+	t.log(`seeds ${SEED} to ${seed - 1}`, {writes, ...Object.fromEntries(counts)});
 	t.true(writes > COUNT);
-	if (COUNT >= MIN_COUNT_FOR_ALL_EVENTS) for (const [event, count] of counts) t.true(count > 0, event);
+	t.deepEqual(listAbsent(), [], 'every kind of change and fault has occurred');
 });
 
 test.serial('converges if a leaving server crashes right after archiving its brick', async t => {
