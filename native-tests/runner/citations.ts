@@ -1,32 +1,33 @@
 /** Checks what the documents say about tests against what a complete run has done. Pure. */
 import {type DocumentedCommand} from '../support/documents/documented.ts';
+import {isNative} from './test-files.ts';
 
 /**
  * Reports the rows of a table of guarantees or defects whose last column cites a test that has not passed.
- * @param markdown Rows begin with an ID such as `P2`. A cited folder stands for every test file in it.
- * @param outcomes Whether each test file has passed without a skip, by its path in the clone.
+ * @param markdown Rows begin with an ID such as `P2`. A citation is a path in backticks. That of a native test is followed
+ *   by one or more quoted parts of titles.
+ * @param passed The titles of the passed tests of each file's job, by the file's path in the clone.
  * @param needsNative Whether each row must cite a native test.
  */
 export const checkCitedTests = (
 	markdown: string,
-	outcomes: ReadonlyMap<string, boolean>,
+	passed: ReadonlyMap<string, readonly string[]>,
 	needsNative: boolean,
 ): string[] => {
 	const rows = [...markdown.matchAll(/^\| *([A-Z]\d+) *\|.*\|(.*)\| *$/gm)];
 	if (rows.length === 0) return ['no table has rows with an ID'];
 	return rows.flatMap(([, id, cell]) => {
-		const cited = [...cell!.matchAll(/`((?:native-tests|test)\/[^`]*)`/g)].map(([, path]) => path!);
+		const cited = [...cell!.matchAll(/`((?:native-tests|test)\/[^`]*)`([^`]*)/g)];
 		if (cited.length === 0) return `${id!} cites no test`;
-		if (needsNative && !cited.some(path => path.startsWith('native-tests/')))
-			return `${id!} cites no native test`;
-		return cited.flatMap(path => {
-			const matches = [...outcomes].filter(([file]) =>
-				path.endsWith('/') ? file.startsWith(path) : file === path,
-			);
-			if (matches.length === 0) return `${id!} cites ${path}, which did not run`;
-			return matches.flatMap(([file, hasPassed]) =>
-				hasPassed ? [] : `${id!} cites ${file}, which did not pass`,
-			);
+		if (needsNative && !cited.some(([, path]) => isNative(path!))) return `${id!} cites no native test`;
+		return cited.flatMap(([, path = '', rest = '']) => {
+			const titles = passed.get(path);
+			if (titles === undefined) return `${id!} cites ${path}, which is no test file that has passed`;
+			const parts = [...rest.matchAll(/"([^"]+)"/g)].map(([, part]) => part!);
+			if (parts.length === 0 && isNative(path)) return `${id!} cites ${path} without a title`;
+			return parts
+				.filter(part => !titles.some(title => title.includes(part)))
+				.map(part => `${id!} cites "${part}" of ${path}, which did not run`);
 		});
 	});
 };
@@ -43,6 +44,15 @@ export const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'docs/guides/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
 	'docs/reference/INTERFACE.md, Configuration': 'native-tests/daemon/bad-input.test.ts',
 };
+
+/** The sections whose commands only the tests of `soak` execute. */
+export const RUN_IN_SOAK = [
+	'docs/guides/NODES.md, Replacing a lost server',
+	'docs/guides/NODES.md, New addresses for all nodes',
+	'docs/guides/RECOVERY.md, Recovering from a backup',
+	'docs/guides/TROUBLESHOOTING.md, Damaged replicas',
+	'docs/guides/TROUBLESHOOTING.md, Two filesystems',
+];
 
 /**
  * Reports the documented commands that no test has executed, and the exemptions that are no longer needed.
@@ -67,6 +77,6 @@ export const checkExecutedCommands = (
 			.map(({section, command}) => `${section}: no test executed: ${command.split('\n')[0]!}`),
 		...exempt
 			.filter(name => !missed.some(({section}) => section === name))
-			.map(name => `${name}: remove it from NOT_RUN_VERBATIM`),
+			.map(name => `${name}: it was executed, so remove its exemption in citations.ts`),
 	];
 };

@@ -1,5 +1,5 @@
 /**
- * The part of `run-tests` that follows the build: `node main.js [--resume] SCRATCH TIER [PATTERN...]`, in the clone.
+ * The part of `run-tests` that follows the build: `node main.js [OPTION...] SCRATCH TIER [ARGUMENT...]`, in the clone.
  * Writes the numbers of passed, failed and skipped tests to SCRATCH/counts.
  */
 import {setMaxListeners} from 'node:events';
@@ -8,24 +8,29 @@ import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
 import {listDocuments, readDocumentedCommands} from '../support/documents/documented.ts';
 import {bySize} from '../support/size.ts';
-import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM} from './citations.ts';
+import {listAffectedTests, listChangedFiles} from './changes.ts';
+import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM, RUN_IN_SOAK} from './citations.ts';
 import {type Job, type JobResult, runJob} from './job.ts';
 import {findLimitation} from './machine.ts';
-import {formatReport, isComplete, listSkipped, toCheckResult} from './report.ts';
+import {collectTimes, describeTimes, formatReport, isComplete, listSkipped, toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {runWithinCapacity} from './schedule.ts';
-import {listJobs, listRunnableFiles, TIERS} from './tiers.ts';
+import {isNative, listTestFiles, toName} from './test-files.ts';
+import {CRASH_CASES, listJobs, TIERS} from './tiers.ts';
+import {calibrate, formatTimes, readTimes, sumTimes, TIMES_FILE} from './times.ts';
 
 /** Only ends a job that hangs. A job without load runs at idle priority, and may take three times as long. */
 const JOB_LIMIT_S = bySize({small: 1500, full: 86_400});
 
 const {values, positionals} = parseArgs({
-	options: {resume: {type: 'boolean', default: false}},
+	options: {resume: {type: 'boolean', default: false}, 'save-times': {type: 'boolean', default: false}},
 	allowPositionals: true,
 });
-const [scratch = '', tierName, ...patterns] = positionals;
+const [scratch = '', tierName, ...operands] = positionals;
 const tier = TIERS.find(name => name === tierName);
 if (tier === undefined) throw new Error('start this program with ./run-tests');
+const patterns = tier === 'changed' ? [] : operands;
+const recorded = readTimes();
 // A selection must not discard the results that --resume needs, and a user cannot replace those of root.
 const directory = resolve(
 	`test-results${process.getuid?.() === 0 ? '' : '-user'}`,
@@ -39,6 +44,9 @@ symlinkSync('/usr/bin/python3', join(scratch, 'bin/python3'));
 process.env['PATH'] = `${join(scratch, 'bin')}:${process.env['PATH'] ?? ''}`;
 
 const say = (text: string): void => void process.stdout.write(`${text}\n`);
+
+const calibration = calibrate();
+say(`— this machine: ${calibration}\n— the machine of ${TIMES_FILE}: ${recorded.calibration}`);
 
 const interruption = new AbortController();
 const {signal} = interruption;
@@ -68,22 +76,26 @@ const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
 			saveResult(directory, result);
 			results.push(result);
 			say(
-				`${result.failed === 0 ? '✔' : `${result.details}\n✘`} ${job.name} (${Math.round(result.elapsedMs / 1000)} s; ${results.length} of ${jobs.length})`,
+				`${result.failed === 0 ? '✔' : `${result.details}\n✘`} ${job.name} (${describeTimes(sumTimes(result.times))}; ${results.length} of ${jobs.length})`,
 			);
 		},
 	);
+	const table = collectTimes(results);
+	const [took, expected] = [sumTimes(table), sumTimes(recorded.table, Object.keys(table))];
+	say(`— all jobs together: ${describeTimes(took)}; in ${TIMES_FILE}: ${describeTimes(expected)}`);
 	say(`— the logs are in ${directory}`);
 	for (const name of listEarlierFailures(directory)) say(`— failed before the run was resumed: see ${name}`);
 	return results;
 };
 
 const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
-	const passed = new Set(results.filter(isComplete).flatMap(({files}) => files));
-	const outcomes = new Map(listRunnableFiles().map(file => [file, passed.has(file)]));
+	const passed = new Map(
+		results.filter(isComplete).flatMap(({files, titles}) => files.map(file => [file, titles] as const)),
+	);
 	const checkTable = (path: string, needsNative: boolean): JobResult =>
 		toCheckResult(
 			`the tests that ${path} cites have passed`,
-			checkCitedTests(readFileSync(path, 'utf8'), outcomes, needsNative),
+			checkCitedTests(readFileSync(path, 'utf8'), passed, needsNative),
 		);
 	const documents = new Map(listDocuments().map(path => [path, readDocumentedCommands(path)]));
 	const executed = new Set(results.flatMap(result => result.executed));
@@ -92,34 +104,65 @@ const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
 		checkTable('docs/design/GLUSTER.md', false),
 		toCheckResult(
 			'every documented command was executed',
-			checkExecutedCommands(documents, executed, Object.keys(NOT_RUN_VERBATIM)),
+			checkExecutedCommands(documents, executed, [
+				...Object.keys(NOT_RUN_VERBATIM),
+				...(tier === 'all' ? RUN_IN_SOAK : []),
+			]),
 		),
 	];
 };
 
+/** Lists the test files that a change can affect, and names the others. */
+const selectChanged = (commit = 'HEAD'): string[] => {
+	const changed = listChangedFiles(commit);
+	const affected = listAffectedTests(changed);
+	const omitted = listTestFiles().filter(file => isNative(file) && !affected.includes(file));
+	say(`— files that differ from ${commit}: ${changed.length}`);
+	say(
+		`— left out: ${[...omitted.map(toName), 'the other GlusterFS', 'all crash cases', 'the full size'].join(', ')}`,
+	);
+	return affected;
+};
+
+const saveTimes = (results: readonly JobResult[]): JobResult => {
+	const table = collectTimes(results.filter(isComplete));
+	const isUsable = tier !== 'soak' && sumTimes(table).cpu > 0;
+	if (isUsable) writeFileSync(TIMES_FILE, formatTimes({...recorded.table, ...table}, calibration));
+	return toCheckResult(
+		`${TIMES_FILE} is saved`,
+		isUsable ? [] : ['this needs the small size, root and cgroup v2'],
+	);
+};
+
 const runTier = async (): Promise<JobResult[]> => {
 	const limitation = await findLimitation(tier === 'quick' ? 'smoke' : 'all');
-	const jobs = listJobs({
-		tier,
-		patterns,
-		directory,
-		ability: limitation?.ability ?? 'cluster',
-		scratch,
-	});
+	const files = tier === 'changed' ? selectChanged(operands[0]) : [...listTestFiles(), CRASH_CASES];
+	const selectJobs = (parts: readonly string[]): Job[] =>
+		listJobs({
+			tier,
+			files: files.filter(file => parts.length === 0 || parts.some(part => file.includes(part))),
+			isWhole: parts.length === 0,
+			directory,
+			ability: limitation?.ability ?? 'cluster',
+			scratch,
+			table: recorded.table,
+		});
+	const jobs = selectJobs(patterns);
 	// A mistyped pattern must not look like tests that passed.
-	const unmatched = patterns.filter(
-		pattern => listJobs({tier, patterns: [pattern], directory, ability: 'cluster', scratch}).length === 0,
-	);
+	const unmatched = patterns.filter(pattern => selectJobs([pattern]).length === 0);
 	if (unmatched.length > 0)
 		return [
 			toCheckResult(
 				'the selection',
-				unmatched.map(pattern => `no test file of the tier "${tier}" has "${pattern}" in its path`),
+				unmatched.map(
+					pattern =>
+						`no test file of the tier "${tier}" has "${pattern}" in its path${tier === 'soak' ? '' : '; the tier "soak" has further files'}`,
+				),
 			),
 		];
 	const omitted: JobResult[] = [];
-	if (limitation !== undefined && tier === 'quick') {
-		const text = `${limitation.ability === 'unit' ? 'all tests with mounts' : 'the test on three nodes'}, because ${limitation.reason}`;
+	if (limitation !== undefined && (tier === 'quick' || tier === 'changed')) {
+		const text = `${limitation.ability === 'unit' ? 'all tests with mounts' : 'the tests on several nodes'}, because ${limitation.reason}`;
 		say(`— skipping ${text}`);
 		omitted.push({...toCheckResult('native', []), passed: 0, skipped: [text]});
 	} else if (
@@ -143,6 +186,7 @@ const runTier = async (): Promise<JobResult[]> => {
 					...(patterns.length === 0 ? checkDocuments(results) : []),
 				]
 			: [];
+	if (values['save-times']) checks.push(saveTimes(results));
 	for (const {name} of checks.filter(isComplete)) say(`✔ ${name}`);
 	return [...results, ...checks, ...omitted];
 };

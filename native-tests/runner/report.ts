@@ -1,5 +1,6 @@
 /** Formats the end of a test run. Pure. */
 import {type JobResult} from './job.ts';
+import {type Times, type TimeTable} from './times.ts';
 
 const SLOWEST_SHOWN = 10;
 /** CI may show only the end of the output, so one failure must not displace the others. */
@@ -13,7 +14,8 @@ export const toCheckResult = (name: string, problems: readonly string[]): JobRes
 	name,
 	files: [],
 	executed: [],
-	elapsedMs: 0,
+	times: {},
+	titles: [],
 	passed: Number(problems.length === 0),
 	failed: Number(problems.length > 0),
 	skipped: [],
@@ -24,20 +26,26 @@ export const toCheckResult = (name: string, problems: readonly string[]): JobRes
 export const listSkipped = (results: readonly JobResult[]): string[] =>
 	results.flatMap(({name, skipped}) => skipped.map(title => `${name}: ${title}`));
 
+/** Returns the times of all jobs as one table. */
+export const collectTimes = (results: readonly JobResult[]): TimeTable =>
+	Object.fromEntries(results.flatMap(({times}) => Object.entries(times)));
+
+/** Formats wall and CPU time. The CPU time is 0 if it could not be measured. */
+export const describeTimes = ({wall, cpu}: Times): string =>
+	`${wall.toFixed(0)} s${cpu === 0 ? '' : `, CPU ${cpu.toFixed(0)} s`}`;
+
 /** Returns the lines about the slowest files, the failures and the skipped tests. */
 export const formatReport = (results: readonly JobResult[]): string[] => {
 	const section = (title: string, lines: readonly string[]): string[] =>
 		lines.length === 0 ? [] : [`— ${title}`, ...lines];
-	const timed = results.filter(({files}) => files.length === 1).toSorted((a, b) => b.elapsedMs - a.elapsedMs);
+	const timed = Object.entries(collectTimes(results)).toSorted(([, a], [, b]) => b.wall - a.wall);
 	const failures = results.filter(({failed}) => failed > 0);
 	return [
 		...section(
 			'slowest files',
 			timed.length < 2
 				? []
-				: timed
-						.slice(0, SLOWEST_SHOWN)
-						.map(({name, elapsedMs}) => `${(elapsedMs / 1000).toFixed(0).padStart(6)} s  ${name}`),
+				: timed.slice(0, SLOWEST_SHOWN).map(([name, times]) => `  ${name}: ${describeTimes(times)}`),
 		),
 		...failures.flatMap(({name, details}) =>
 			section(

@@ -1,5 +1,5 @@
 /** The test runner must not report a success that it has not seen. */
-import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
+import {existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
@@ -7,12 +7,14 @@ import test, {type ExecutionContext} from 'ava';
 import {asNobody, repositoryPath} from '../support/programs.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
+import {listAffectedTests, SUBJECTS} from './changes.ts';
 import {checkCitedTests, checkExecutedCommands} from './citations.ts';
 import {type JobResult, runJob} from './job.ts';
 import {toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
-import {waitFor} from '../support/wait-for.ts';
-import {CAPACITY, runWithinCapacity} from './schedule.ts';
+import {type Demand, HEAVY_LOAD, runWithinCapacity} from './schedule.ts';
+import {isNative, listTestFiles, toName} from './test-files.ts';
+import {formatTimes, readTimes, TIMES_FILE} from './times.ts';
 
 const createDirectory = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-runner-'));
@@ -27,7 +29,7 @@ const runTests = async (t: ExecutionContext, source: string): Promise<JobResult>
 	writeFileSync(join(directory, 'test.mjs'), `import test from '${import.meta.resolve('ava')}'; ${source}`);
 	const argv = ['env', '-C', directory, join(repositoryPath, 'node_modules/.bin/ava')];
 	return runJob(
-		{name: 'sample', argv, files: ['test.mjs'], load: 1},
+		{name: 'sample', argv, files: ['test.mjs'], rows: ['sample'], load: 1},
 		{directory, limitS: 120, signal: new AbortController().signal, onTest: () => undefined},
 	);
 };
@@ -37,7 +39,7 @@ test('counts passed, failed and skipped tests', async t => {
 		t,
 		`for (const n of [1, 2, 3]) test('t' + n, t => t.is(n, 1, 'the cause')); test.skip('s', () => {}); test.todo('d');`,
 	);
-	t.like(result, {passed: 1, failed: 2});
+	t.like(result, {passed: 1, failed: 2, titles: ['t1']});
 	t.deepEqual(result.skipped, ['s', 'd']);
 	t.regex(result.details, /the cause/);
 });
@@ -46,39 +48,83 @@ test('a file that cannot be loaded fails', async t => {
 	t.like(await runTests(t, 'throw new Error()'), {passed: 0, failed: 1});
 });
 
-test('runs every job once, and fills the capacity without exceeding it', async t => {
-	const totals: number[] = [];
-	let total = 0;
+/** Runs jobs that end one by one in the order of their start, and returns the names that were running at each start. */
+const traceSchedule = async (jobs: Record<string, Demand>, idleCpus = 0): Promise<string[]> => {
+	const running = new Map<string, () => void>();
+	const starts: string[] = [];
+	let rounds = 0;
 	await runWithinCapacity(
-		[CAPACITY - 1, 2, CAPACITY, 1].map(load => ({load})),
-		async ({load}) => {
-			totals.push((total += load));
-			await setImmediate();
-			total -= load;
-		},
-	);
-	t.deepEqual(totals, [CAPACITY - 1, CAPACITY, 3, CAPACITY]);
-});
-
-test('starts a third job only when the CPUs have had spare time', async t => {
-	const events: string[] = [];
-	const samples = [false, false, true, false];
-	let isOver = false;
-	await runWithinCapacity(
-		[1, 1, 1, 1, 0].map(load => ({load})),
-		async ({load}) => {
-			events.push(`load ${load}`);
-			await waitFor(() => isOver, {what: 'all samples are taken'});
-		},
+		Object.entries(jobs).map(([name, job]) => ({...job, name})),
+		async ({name}) =>
+			new Promise(resolve => {
+				starts.push([...running.set(name, resolve).keys()].join(''));
+			}),
 		async () => {
 			await setImmediate();
-			const sample = samples.shift();
-			isOver = sample === undefined;
-			if (!isOver) events.push(sample === true ? 'spare' : 'busy');
-			return sample === true;
+			const [oldest] = running;
+			if (++rounds % 5 === 0 && oldest !== undefined) {
+				running.delete(oldest[0]);
+				oldest[1]();
+			}
+			return idleCpus;
 		},
 	);
-	t.deepEqual(events, ['load 1', 'load 1', 'load 0', 'busy', 'busy', 'spare', 'load 1', 'busy', 'load 1']);
+	return starts;
+};
+
+test('starts further jobs only while the CPUs have idle time, and within the capacity', async t => {
+	const jobs = {a: {load: 0.75}, b: {load: 0.75}, c: {load: 0.75}, d: {load: 0.75}};
+	t.deepEqual(await traceSchedule(jobs), ['a', 'ab', 'bc', 'cd']);
+	t.deepEqual(await traceSchedule(jobs, 1), ['a', 'ab', 'abc', 'bcd']);
+});
+
+test('only light jobs overtake a heavy one, and no native job runs beside an exclusive one', async t => {
+	t.deepEqual(await traceSchedule({a: {load: 1}, H: {load: HEAVY_LOAD}, b: {load: 0.7}, c: {load: 0.3}}), [
+		'a',
+		'ac',
+		'cH',
+		'b',
+	]);
+	t.deepEqual(
+		await traceSchedule({X: {load: 0, native: 'exclusive'}, n: {load: 1, native: 'shared'}, u: {load: 1}}),
+		['X', 'Xu', 'n'],
+	);
+});
+
+test('a change selects the tests of its folder, the users of a helper, or all tests if its path is unknown', t => {
+	const select = (path: string): string[] => listAffectedTests([path]).filter(isNative).map(toName);
+	t.deepEqual(select('src/store/transaction/gone.ts'), [
+		'cluster/apply',
+		'cluster/smoke',
+		'crash/commit',
+		'daemon/apply',
+	]);
+	t.deepEqual(select('native-tests/support/cluster/replacing.ts'), [
+		'cluster/ctdb',
+		'cluster/restart',
+		'repair/resurrected-files',
+		'runner/runner',
+	]);
+	t.deepEqual(select('findings/README.md'), []);
+	t.deepEqual(listAffectedTests(['package.json']), listTestFiles());
+});
+
+test('the tables of subjects and of times name only what exists', t => {
+	const names = listTestFiles().filter(isNative).map(toName);
+	for (const [path, tests] of Object.entries(SUBJECTS)) {
+		t.true(existsSync(path), path);
+		for (const part of tests.match(/\S+/g) ?? [])
+			t.true(
+				names.some(name => `${name}.`.startsWith(part)),
+				part,
+			);
+	}
+	const {table, calibration} = readTimes();
+	t.deepEqual(
+		Object.keys(table).filter(row => !row.includes(' ') && !names.includes(row)),
+		[],
+	);
+	t.is(formatTimes(table, calibration), readFileSync(TIMES_FILE, 'utf8'));
 });
 
 test('a resumed run repeats the jobs that failed or skipped a test, and a new run repeats all', t => {
@@ -92,20 +138,26 @@ test('a resumed run repeats the jobs that failed or skipped a test, and a new ru
 });
 
 test('reports a guarantee without a native test, and a cited test that did not run or pass', t => {
-	const outcomes = new Map([
-		['native-tests/a/good', true],
-		['native-tests/a/bad', false],
-		['test/good', true],
+	const passed = new Map([
+		['native-tests/a', ['a works (1s)']],
+		['test/b', []],
 	]);
-	const table = ['native-tests/a/good', 'test/good', 'native-tests/gone', 'native-tests/a/']
-		.map((path, i) => `| P${i} | text | \`${path}\` |`)
+	const table = [
+		'`native-tests/a` "works"',
+		'`test/b`',
+		'`native-tests/`',
+		'`native-tests/a`',
+		'`native-tests/a` "works", "soak"',
+	]
+		.map((cell, i) => `| P${i} | text | ${cell} |`)
 		.join('\n');
-	t.deepEqual(checkCitedTests(table, outcomes, true), [
+	t.deepEqual(checkCitedTests(table, passed, true), [
 		'P1 cites no native test',
-		'P2 cites native-tests/gone, which did not run',
-		'P3 cites native-tests/a/bad, which did not pass',
+		'P2 cites native-tests/, which is no test file that has passed',
+		'P3 cites native-tests/a without a title',
+		'P4 cites "soak" of native-tests/a, which did not run',
 	]);
-	t.is(checkCitedTests('no table', outcomes, true).length, 1);
+	t.is(checkCitedTests('no table', passed, true).length, 1);
 });
 
 test('reports each documented command that was not executed, and a needless exemption', t => {

@@ -2,50 +2,69 @@
 import {cpus} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 
-/** The greatest sum of the loads of the jobs that run at once. */
-export const CAPACITY = 6;
+/** What the scheduler knows of a job. */
+export interface Demand {
+	/** The number of CPUs that the job uses on average, at most `CAPACITY`. A job without load starts at once. */
+	readonly load: number;
+	/** Whether the job mounts filesystems or creates namespaces, and whether no other such job may run meanwhile. */
+	readonly native?: 'shared' | 'exclusive';
+}
 
-/** This many jobs may run even on busy CPUs. More would finish no sooner there, and would miss hekafsd's deadlines. */
-const JOBS_WHEN_BUSY = 2;
-const SAMPLE_MS = 4000;
-/** The number of idle CPUs, on average, that allows a further job. */
-const SPARE_CPUS = 0.8;
+/** The greatest sum of the loads. More jobs would finish no sooner, and would miss hekafsd's deadlines. */
+export const CAPACITY = 2.4;
+/** Up to this sum, jobs start even if the CPUs are busy. Loads are averages, and are higher on a slow machine. */
+const CAPACITY_WHEN_BUSY = 1.8;
+/** The load of a job beside which only jobs that mostly wait may run. */
+export const HEAVY_LOAD = 1.9;
+const SAMPLE_MS = 3000;
 
 const readIdleMs = (): number => cpus().reduce((sum, {times}) => sum + times.idle, 0);
 
-/** Observes the machine for a few seconds, and resolves with whether it had CPU time for a further job. */
-const measureSpareCpu = async (): Promise<boolean> => {
+/** Observes the machine for a few seconds, and resolves with the average number of idle CPUs. */
+const measureIdleCpus = async (): Promise<number> => {
 	const idleMs = readIdleMs();
 	await delay(SAMPLE_MS, undefined, {ref: false});
-	return readIdleMs() - idleMs >= SPARE_CPUS * SAMPLE_MS;
+	return (readIdleMs() - idleMs) / SAMPLE_MS;
+};
+
+const sumLoads = (jobs: readonly Demand[]): number => jobs.reduce((sum, {load}) => sum + load, 0);
+
+const canStart = (job: Demand, running: readonly Demand[], idleCpus: number): boolean => {
+	const natives = [job, ...running].flatMap(({native}) => native ?? []);
+	if (natives.length > 1 && natives.includes('exclusive')) return false;
+	const others = sumLoads(running);
+	const hasRoom = idleCpus >= job.load || others <= CAPACITY - HEAVY_LOAD;
+	return job.load === 0 || others + job.load <= (hasRoom ? CAPACITY : CAPACITY_WHEN_BUSY);
 };
 
 /**
- * Starts each job as soon as its load fits and the CPUs allow it. A later job overtakes one that does not fit yet.
- * @param jobs No load may exceed `CAPACITY`. Jobs without load start at once.
- * @param hasSpareCpu Each result of true allows one job beyond the first two.
+ * Starts each job as soon as its load fits. Later jobs overtake one that does not fit yet, as long as they
+ * leave room for it.
+ * @param measure Each result allows one further job whose load is no greater, within `CAPACITY`.
  * @throws The first error of `run`.
  */
-export const runWithinCapacity = async <T extends {readonly load: number}>(
+export const runWithinCapacity = async <T extends Demand>(
 	jobs: readonly T[],
 	run: (job: T) => Promise<void>,
-	hasSpareCpu = measureSpareCpu,
+	measure = measureIdleCpus,
 ): Promise<void> => {
 	const waiting = new Set(jobs);
 	const running = new Map<T, Promise<void>>();
-	let isSpare = false;
+	let idleCpus = 0;
 	while (waiting.size + running.size > 0) {
 		for (const job of waiting) {
-			const loaded = [...running.keys()].filter(({load}) => load > 0);
-			if (loaded.reduce((sum, {load}) => sum + load, job.load) > CAPACITY) continue;
-			if (job.load > 0 && loaded.length >= JOBS_WHEN_BUSY && !isSpare) continue;
-			isSpare = false;
+			const [first = job] = waiting;
+			const ahead = [...running.keys(), job].filter(each => jobs.indexOf(each) > jobs.indexOf(first));
+			if (job !== first && sumLoads([first, ...ahead]) > CAPACITY) continue;
+			if (!canStart(job, [...running.keys()], idleCpus)) continue;
+			idleCpus = 0;
 			waiting.delete(job);
 			running.set(
 				job,
 				run(job).then(() => void running.delete(job)),
 			);
 		}
-		isSpare = (await Promise.race([...running.values(), hasSpareCpu()])) === true;
+		const outcome = await Promise.race([...running.values(), measure()]);
+		idleCpus = typeof outcome === 'number' ? outcome : 0;
 	}
 };

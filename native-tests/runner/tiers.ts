@@ -1,13 +1,15 @@
 /** The jobs of each tier of `run-tests`. Paths are relative to the clone, which must be the working directory. */
-import {readdirSync, statSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {otherGlusterPath} from '../support/programs.ts';
-import {IS_FULL_SIZE, bySize} from '../support/size.ts';
+import {HAS_SOAK_TESTS, IS_FULL_SIZE, bySize} from '../support/size.ts';
 import {type Job} from './job.ts';
-import {CAPACITY} from './schedule.ts';
+import {CAPACITY, HEAVY_LOAD} from './schedule.ts';
+import {canJoinSuite, isNative, isSoakOnly, toCompiled, toName} from './test-files.ts';
+import {sumTimes, type TimeTable} from './times.ts';
 
 export const TIERS = [
 	'quick',
+	'changed',
 	'all',
 	'soak',
 	'unit',
@@ -18,34 +20,81 @@ export const TIERS = [
 ] as const;
 type Tier = (typeof TIERS)[number];
 
-/** The load of a native test file, by the first match. */
-const LOADS: ReadonlyArray<readonly [RegExp, number]> = [
-	// These count the machine's namespaces, drop its dentry cache, or need the next FUSE connection number.
-	[/\/(lab\/lab|overlay\/leaks|gluster\/faults)\./, CAPACITY],
-	// These saturate two CPUs, and require that no operation misses its deadline.
-	[/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart))\./, CAPACITY - 1],
-	// On a saturated machine, leases expire before they are used, which costs requests.
-	[/\/cluster\/request-budgets\./, CAPACITY - 1],
-	// At the full size, this starts three clusters at once.
-	[/\/commands\/bench\./, bySize({small: 2, full: CAPACITY})],
-	// These run no cluster, and mostly wait.
-	[
-		/\/(gluster|fuse)\/|\/daemon\/(hooks|takeover-failure|service)\.|\/overlay\/(deadlines|hanging|appending)\./,
-		1,
+/**
+ * Native test files that run in one process, in this order, and so share their cluster. A file that destroys the cluster
+ * is last. The suites apply only to CI's tests: those of `soak` need many shapes, and need not clean up.
+ */
+const SUITES: Readonly<Record<string, readonly string[]>> = {
+	'one server': [
+		'cluster/status-page',
+		'overlay/passthrough',
+		'overlay/extremes',
+		'overlay/random',
+		'overlay/posix',
+		'cluster/hung-mount',
 	],
-	[/./, 2],
-];
+	'three servers, reads': ['cluster/scopes', 'cluster/locked-updates', 'cluster/markers', 'cluster/watchers'],
+	'three servers, writes': ['overlay/two-nodes', 'cluster/no-quorum'],
+	'three servers, commits': ['crash/commit', 'cluster/apply'],
+	'three servers, repairs': [
+		'repair/purge',
+		'repair/unblamed-directory',
+		'repair/dead-client',
+		'cluster/locks',
+		'repair/resurrected-files',
+	],
+	'three servers under load': ['cluster/restart', 'cluster/lost-server'],
+	'three servers with small disks': ['repair/full-disk', 'repair/xattr-budget'],
+	'four nodes with small disks': ['cluster/nearly-full', 'cluster/bad-disk'],
+	'four nodes': ['security/revocation', 'recovery/recover'],
+};
 
-/** They use only third-party programs of the soak tier, so at the small size they register no test. */
-const SOAK_FILES = /\/(commands\/(ansible|arm64)|cluster\/ctdb)\./;
+/** These count the machine's namespaces, drop its dentry cache, or need the next FUSE connection number. */
+const EXCLUSIVE = /\/(lab\/lab|overlay\/leaks|gluster\/faults)\./;
+/** On a saturated machine, these would miss deadlines of hekafsd, or lose leases and so exceed their budgets. */
+const HEAVY = /\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart|request-budgets))\./;
+/** These start no cluster. Any other native test is too busy at times to run beside a heavy one. */
+const WITHOUT_CLUSTER = /\/(daemon|fuse|gluster|runner)\/|\/overlay\/(deadlines|hanging|appending)\./;
+/** At the full size, this starts three clusters at once. */
+const BENCHMARK = /\/commands\/bench\./;
+/** These run without `FOR_THROUGHPUT`, as HekaFS does in production. */
+const AS_SHIPPED = /\/(checker\/consistency|cluster\/smoke|commands\/(guides|package))\./;
+
+/** Unit test files that mostly wait. Each gets a worker, in which its tests overlap. */
+const WAITING = new RegExp(
+	[
+		'bundle',
+		'cli/hfs-config',
+		'cluster/api/(control|peer-client|server)',
+		'examples/\\w+',
+		'gluster/brick-inspector',
+		'overlay/(guard|spare-root-thread)',
+		'repair/seed/passes',
+		'store/mirror/(follower|random-changes)',
+	]
+		.map(name => `/${name}\\.test\\.ts$`)
+		.join('|'),
+);
 /** The unit tests that scripts/coverage.sh measures. Coverage would slow the others down. */
 const PURE = /\/unit\/(membership|cli\/doctor|fuse)\/|\/unit\/gluster\/volfile\./;
+/** Each unit test file belongs to the first of these jobs that matches it. */
+const UNIT_JOBS = {
+	'unit, waiting': WAITING,
+	'unit, pure code': PURE,
+	'unit, store': /\/unit\/store\//,
+	'unit, overlay and system': /\/unit\/(overlay|system)\//,
+	'unit, cli and repair': /\/unit\/(cli|repair)\//,
+	'unit, scenarios and the rest': /./,
+};
+
 const SMOKE = /\/cluster\/smoke\./;
 /** What the quick tier runs instead of a cluster, on a machine that can mount but cannot create a lab. */
 const SINGLE_NODE = /\/(daemon\/history|overlay\/gate)\./;
 const OTHER_GLUSTER =
 	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
-const SCHEDULES = bySize({small: 300, full: 10_000});
+/** A program that `soak` runs, and that patterns select like a test file. */
+export const CRASH_CASES = 'native-tests/crash/main.ts';
+const SCHEDULES = bySize({small: 1000, full: 10_000});
 
 /** The small run of the checker must reach its minimums on a slow machine too (checker/workload.ts). */
 const CHECKER_ENV = {
@@ -79,114 +128,141 @@ const WITH_OTHER_GLUSTER = [
 	otherGlusterPath,
 ];
 
-/** Lists the sources of all test files. */
-const listTestFiles = (): string[] =>
-	['test', 'native-tests']
-		.flatMap(folder =>
-			readdirSync(folder, {recursive: true, encoding: 'utf8'}).map(name => join(folder, name)),
-		)
-		.filter(path => path.endsWith('.test.ts'))
-		.sort();
+const SUITE = 'dist/native-tests/runner/suite.js';
 
-/** Lists the test files that register tests at this run's size. */
-export const listRunnableFiles = (): string[] =>
-	listTestFiles().filter(file => IS_FULL_SIZE || !SOAK_FILES.test(file));
+type UnscheduledJob = Omit<Job, 'load'>;
 
-/** Long files start first, or they would end the run alone. They are the large ones, and those that call long scripts. */
-const estimateLength = (file: string): number =>
-	/\/(commands\/(ansible|arm64|bench|package)|overlay\/posix|cluster\/differential)\./.test(file)
-		? Number.MAX_SAFE_INTEGER
-		: statSync(file).size;
+const createUnitJobs = (files: readonly string[]): UnscheduledJob[] =>
+	Object.entries(UNIT_JOBS).flatMap(([name, pattern]) => {
+		const own = files.filter(file => Object.values(UNIT_JOBS).find(each => each.test(file)) === pattern);
+		const separate = own.filter(file => pattern === WAITING || !canJoinSuite(file));
+		const joined = own.filter(file => !separate.includes(file));
+		const commands = [
+			...(joined.length > 0 ? [['--serial', SUITE, '--', ...joined]] : []),
+			...(separate.length > 0 ? [['--concurrency=4', ...separate.map(toCompiled)]] : []),
+		];
+		const script = commands.map(args => `${[...AVA, ...args].join(' ')} || code=$?; `).join('');
+		return own.length === 0
+			? []
+			: {name, rows: [name], files: own, argv: ['sh', '-c', `code=0; ${script}exit $code`]};
+	});
 
-const toCompiled = (file: string): string => `dist/${file.replace(/\.ts$/, '.js')}`;
-
-/** Unit tests wait for half of their time, so it takes three files to keep two CPUs busy. */
-const createUnitJob = (name: string, files: readonly string[]): Job => ({
-	name,
-	files,
-	argv: [...AVA, '--concurrency=3', ...files.map(toCompiled)],
-	load: CAPACITY,
-});
-
-const withCoverage = (job: Job, directory: string): Job => ({
+const withCoverage = (job: UnscheduledJob, directory: string): UnscheduledJob => ({
 	...job,
 	argv: ['sh', '-c', 'NODE_V8_COVERAGE=$0 "$@" && scripts/coverage.sh "$0"', directory, ...job.argv],
 });
 
-const createNativeJob = (file: string): Job => ({
-	name: file.replace(/^native-tests\/(.*)\.test\.ts$/, '$1'),
-	files: [file],
-	argv: [...FOR_THROUGHPUT, ...AVA, '--config=native-tests.config.js', toCompiled(file)],
-	load: LOADS.find(([pattern]) => pattern.test(file))![1],
+const createNativeJob = (files: readonly string[], name = toName(files[0]!)): UnscheduledJob => ({
+	name,
+	rows: files.map(toName),
+	files,
+	argv: [
+		...(files.some(file => AS_SHIPPED.test(file)) ? [] : FOR_THROUGHPUT),
+		...AVA,
+		'--config=native-tests.config.js',
+		...(files.length === 1 ? files.map(toCompiled) : [SUITE, '--', ...files]),
+	],
+	native: files.some(file => EXCLUSIVE.test(file)) ? 'exclusive' : 'shared',
 });
 
-const onNode24 = (job: Job): Job => ({
+/** Returns a job for each suite, and for each file that is in none. */
+const createSuiteJobs = (files: readonly string[]): UnscheduledJob[] => {
+	const suites = Object.entries(SUITES).flatMap(([name, members]) => {
+		const own = members.flatMap(member => files.filter(file => toName(file) === member));
+		return own.length < 2 ? [] : createNativeJob(own, name);
+	});
+	const others = files.filter(file => !suites.some(job => job.files!.includes(file)));
+	return [...suites, ...others.map(file => createNativeJob([file]))];
+};
+
+const rename = (job: UnscheduledJob, suffix: string): UnscheduledJob => ({
 	...job,
-	name: `${job.name} with Node.js 24`,
+	name: `${job.name} ${suffix}`,
+	rows: [`${job.name} ${suffix}`],
+});
+
+const onNode24 = (job: UnscheduledJob): UnscheduledJob => ({
+	...rename(job, 'with Node.js 24'),
 	env: {PATH: `${resolve('packaging/node-24/bin')}:${process.env['PATH'] ?? ''}`},
 });
 
-const onOtherGluster = (job: Job): Job => ({
-	...job,
-	name: `${job.name} on the other GlusterFS`,
+const onOtherGluster = (job: UnscheduledJob): UnscheduledJob => ({
+	...rename(job, 'on the other GlusterFS'),
 	argv: [...WITH_OTHER_GLUSTER, ...job.argv],
 });
 
+/** Returns the number of CPUs to reserve for a job. */
+const estimateLoad = ({files = [], rows, native, argv}: UnscheduledJob, table: TimeTable): number => {
+	if (native === 'exclusive' || argv.includes(AT_IDLE_PRIORITY[2]!)) return 0;
+	if (IS_FULL_SIZE && files.some(file => BENCHMARK.test(file))) return CAPACITY;
+	if (files.some(file => HEAVY.test(file))) return HEAVY_LOAD;
+	const {wall, cpu} = sumTimes(table, rows);
+	const hasCluster = files.some(file => isNative(file) && !WITHOUT_CLUSTER.test(file));
+	// The table has the small size, at which writers rest more.
+	const least = hasCluster ? bySize({small: 0.55, full: 0.8}) : 0.2;
+	return Math.min(HEAVY_LOAD, Math.max(least, cpu / wall));
+};
+
+/** Orders jobs: those that restrict the others come first, and then the long ones, which would otherwise end the run alone. */
+const planJobs = (jobs: readonly UnscheduledJob[], table: TimeTable): Job[] => {
+	const rank = ({load, native}: Job): number =>
+		[load === 0, native === undefined, load >= HEAVY_LOAD, true].indexOf(true);
+	return jobs
+		.map(job => ({...job, load: estimateLoad(job, table)}))
+		.sort((a, b) => rank(a) - rank(b) || sumTimes(table, b.rows).wall - sumTimes(table, a.rows).wall);
+};
+
 export interface Selection {
 	readonly tier: Tier;
-	/** Only test files whose path contains one of these run. Empty selects the whole tier. */
-	readonly patterns: readonly string[];
+	/** The test files among which the tier selects. */
+	readonly files: readonly string[];
+	/** Whether the user has given no pattern. Only then do lint and coverage run. */
+	readonly isWhole: boolean;
 	/** The run's results. It is empty unless the run is resumed. */
 	readonly directory: string;
-	/** The most that this machine can run. Only the quick tier adapts to it. */
+	/** The most that this machine can run. Only the tiers `quick` and `changed` adapt to it. */
 	readonly ability: 'cluster' | 'mount' | 'unit';
 	/** A temporary directory that lasts for the run. */
 	readonly scratch: string;
+	readonly table: TimeTable;
 }
 
 /** Returns the selected jobs, in the order in which they should start. */
-export const listJobs = ({tier, patterns, directory, ability, scratch}: Selection): Job[] => {
-	const isWhole = patterns.length === 0;
-	const isSelected = (path: string): boolean => isWhole || patterns.some(pattern => path.includes(pattern));
-	const files = listRunnableFiles().filter(isSelected);
-	const unitFiles = files.filter(file => file.startsWith('test/'));
-	const nativeFiles = files
-		.filter(file => file.startsWith('native-tests/'))
-		.toSorted((a, b) => estimateLength(b) - estimateLength(a));
-	const nativeJobs = (sample = /./): Job[] =>
-		nativeFiles.filter(file => sample.test(file)).map(createNativeJob);
+export const listJobs = ({tier, files, isWhole, directory, ability, scratch, table}: Selection): Job[] => {
+	const hasSoakTests = HAS_SOAK_TESTS || tier === 'changed';
+	const nativeFiles = files.filter(
+		file => isNative(file) && file !== CRASH_CASES && (hasSoakTests || !isSoakOnly(file)),
+	);
+	const nativeJobs = (sample = /./): UnscheduledJob[] =>
+		nativeFiles.filter(file => sample.test(file)).map(file => createNativeJob([file]));
 
-	const lint = isWhole
-		? [{name: 'lint and format', argv: [...AT_IDLE_PRIORITY, 'npm', 'run', '--silent', 'lint'], load: 0}]
-		: [];
-	const plainUnit = unitFiles.length === 0 ? [] : [createUnitJob('unit', unitFiles)];
-	const unit = isWhole
-		? [
-				withCoverage(
-					createUnitJob(
-						'unit with coverage',
-						unitFiles.filter(file => PURE.test(file)),
-					),
-					join(scratch, 'coverage'),
-				),
-				createUnitJob(
-					'unit',
-					unitFiles.filter(file => !PURE.test(file)),
-				),
-			]
-		: plainUnit;
+	const createCheck = (name: string, ...argv: readonly string[]): UnscheduledJob => ({
+		name,
+		rows: [name],
+		argv,
+	});
+	const lint = isWhole ? [createCheck('lint and format', 'npm', 'run', '--silent', 'lint')] : [];
+	const plainUnit = createUnitJobs(files.filter(file => !isNative(file)));
+	const unit = plainUnit.map(job =>
+		isWhole && PURE.test(job.files![0]!) ? withCoverage(job, join(scratch, 'coverage')) : job,
+	);
 	const schedules = files
 		.filter(file => file === 'test/scenario/schedules.test.ts')
 		.map(file => ({
-			name: `${SCHEDULES} random schedules`,
-			argv: [...AT_IDLE_PRIORITY, ...AVA, toCompiled(file), '--match=no schedule violates*'],
+			...createCheck(
+				'random schedules',
+				...AT_IDLE_PRIORITY,
+				...AVA,
+				toCompiled(file),
+				'--match=no schedule violates*',
+			),
 			env: {HEKAFS_SCHEDULES: String(SCHEDULES)},
-			load: 0,
 		}));
-	const native = nativeJobs().map(job => ({
+	const native = (hasSoakTests ? nativeJobs() : createSuiteJobs(nativeFiles)).map(job => ({
 		...job,
 		env: {
 			HEKAFS_TEST_IMAGES: join(scratch, 'images'),
+			...(hasSoakTests && {HEKAFS_TEST_SOAK: '1'}),
 			...(job.name === 'checker/consistency' && CHECKER_ENV),
 		},
 	}));
@@ -194,23 +270,13 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
 	// One smoke test covers both, as on Debian 13. The package test runs Node.js 24 with the installed GlusterFS.
 	const all = [...lint, ...unit, ...schedules, ...native, ...(isWhole ? otherGluster.map(onNode24) : [])];
-	const crashes = {
-		name: 'all crash cases',
-		argv: [
-			'node',
-			'dist/native-tests/crash/main.js',
-			'--no-report',
-			'--continue',
-			`--results=${directory}/crash-cases.jsonl`,
-		],
-		load: CAPACITY,
-	};
-	const jobs: Record<Tier, readonly Job[]> = {
+	const jobs: Record<Tier, readonly UnscheduledJob[]> = {
 		quick: [
 			...lint,
 			...plainUnit,
 			...{cluster: nativeJobs(SMOKE), mount: nativeJobs(SINGLE_NODE), unit: []}[ability],
 		],
+		changed: [...lint, ...unit, ...schedules, ...(ability === 'cluster' ? native : [])],
 		all,
 		soak: all,
 		unit: [...lint, ...unit],
@@ -219,7 +285,17 @@ export const listJobs = ({tier, patterns, directory, ability, scratch}: Selectio
 		'node-24': node24,
 		'other-gluster': otherGluster,
 	};
-	const sorted = jobs[tier].toSorted((a, b) => b.load - a.load);
+	const planned = planJobs(jobs[tier], table);
+	if (tier !== 'soak' || !files.includes(CRASH_CASES)) return planned;
 	// The crash cases take over an hour, and would delay every other result.
-	return tier === 'soak' && isSelected('native-tests/crash/main.ts') ? [...sorted, crashes] : sorted;
+	const results = `--results=${directory}/crash-cases.jsonl`;
+	const crashes = createCheck(
+		'all crash cases',
+		'node',
+		toCompiled(CRASH_CASES),
+		'--no-report',
+		'--continue',
+		results,
+	);
+	return [...planned, {...crashes, load: CAPACITY}];
 };

@@ -7,7 +7,7 @@ import {accessSync, constants, existsSync, readFileSync} from 'node:fs';
 import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from './installed.ts';
 import {otherGlusterPath} from './programs.ts';
-import {IS_FULL_SIZE} from './size.ts';
+import {HAS_SOAK_TESTS} from './size.ts';
 import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
 
 const canOpenFuse = (): boolean => {
@@ -125,6 +125,13 @@ const isMet = (requirement: Requirement): boolean => {
 const listMissing = (requirements: readonly Requirement[]): string[] =>
 	requirements.filter(requirement => !isMet(requirement)).map(requirement => CHECKS[requirement].missing);
 
+let titlePrefix = '';
+
+/** Sets the beginning of the titles of all later tests, so that they name their file (runner/suite.ts). */
+export const setTitlePrefix = (prefix: string): void => {
+	titlePrefix = prefix;
+};
+
 /**
  * Registers a serial ava test. If a requirement is not met, the test is skipped and its title names what is missing.
  */
@@ -134,14 +141,14 @@ export const nativeTest = (
 	implementation: ImplementationFn<[]>,
 ): void => {
 	const missing = listMissing(requirements);
-	if (missing.length === 0) test.serial(title, implementation);
-	else test.serial.skip(`${title} [missing: ${missing.join('; ')}]`, implementation);
+	if (missing.length === 0) test.serial(titlePrefix + title, implementation);
+	else test.serial.skip(`${titlePrefix}${title} [missing: ${missing.join('; ')}]`, implementation);
 };
 
 /**
- * Registers a test for `./run-tests soak` only. This is for tests of third-party programs and kernel modules that
- * `./run-tests all` does not install. A test that is merely slow gets a size instead (size.ts).
+ * Registers a test that only `./run-tests soak` and `./run-tests changed` run. CI keeps a test of each guarantee,
+ * GlusterFS defect and command.
  */
 export const soakTest: typeof nativeTest = (...args) => {
-	if (IS_FULL_SIZE) nativeTest(...args);
+	if (HAS_SOAK_TESTS) nativeTest(...args);
 };

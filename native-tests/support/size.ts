@@ -2,6 +2,9 @@
 
 export const IS_FULL_SIZE = process.env['HEKAFS_TEST_SIZE'] === 'full';
 
+/** Whether this run includes the tests that CI omits. `./run-tests changed` runs them at the small size. */
+export const HAS_SOAK_TESTS = IS_FULL_SIZE || process.env['HEKAFS_TEST_SOAK'] === '1';
+
 /** Selects a number of rounds or files, or a list of variants of one scenario. */
 export const bySize = <T>(sizes: {readonly small: T; readonly full: T}): T =>
 	IS_FULL_SIZE ? sizes.full : sizes.small;

@@ -60,7 +60,7 @@ test('treats a missing file as absent, and empty or inconsistent ones as invalid
 	t.is(parseNodeState(encodeBytes({...state, brick: {...state.brick, setId: 'x'}})).kind, 'invalid');
 });
 
-test('never throws on hostile bytes', t => {
+test('parsing a state file never throws on hostile bytes', t => {
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 200}), bytes => {
 			t.is(parseNodeState(bytes).kind, 'invalid');

@@ -1,0 +1,127 @@
+/** Selects the tests that a change can affect, for `./run-tests changed`. */
+import {execFileSync} from 'node:child_process';
+import {readFileSync} from 'node:fs';
+import {basename} from 'node:path';
+import {isNative, listFiles, listTestFiles, toName} from './test-files.ts';
+
+const READS = 'cluster/coherence cluster/scopes cluster/differential cluster/request-budgets';
+const CALLS = 'fuse/ overlay/ daemon/restart';
+const CHANGES_OF_SET = 'membership/growth membership/concurrent-changes membership/old-epochs crash/crash';
+
+/**
+ * The native tests whose subject is in a folder, as beginnings of their names. The longest matching path applies, and a
+ * path without one selects all tests.
+ */
+export const SUBJECTS: Readonly<Record<string, string>> = {
+	'src/cli/': 'commands/guides commands/man-pages commands/support-bundle daemon/bad-input',
+	'src/cli/doctor/': 'commands/doctor commands/support-bundle membership/odd-members security/ports',
+	'src/cli/files/': 'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge',
+	'src/cli/members/':
+		'security/ membership/cloned-server membership/new-addresses membership/emptied-glusterd',
+	'src/cli/plugins/': 'daemon/hooks daemon/validators',
+	'src/cli/maintain/': 'commands/guides repair/scrub repair/split-brain cluster/markers',
+	'src/cli/servers/': 'commands/guides recovery/operator recovery/recover.',
+	'src/cluster/': 'security/ cluster/status-page cluster/locks daemon/metrics membership/odd-members',
+	'src/cluster/identity/': 'membership/cloned-server membership/new-addresses membership/emptied-glusterd',
+	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
+	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
+	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
+	'src/gluster/':
+		'gluster/ recovery/power-cut cluster/lost-server membership/mixed-versions membership/old-epochs',
+	'src/heal/': `${CHANGES_OF_SET} cluster/markers cluster/lost-server cluster/no-quorum cluster/single-server checker/`,
+	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server repair/rebuild`,
+	'src/membership/': `${CHANGES_OF_SET} cluster/markers cluster/odd-clusters cluster/no-quorum`,
+	'src/membership/keys/': 'security/',
+	'src/overlay/': `${CALLS} ${READS} daemon/journal gluster/denied-files gluster/failed-append`,
+	'src/overlay/handover/': 'daemon/restart daemon/takeover-failure cluster/restart membership/upgrade',
+	'src/overlay/inotify/': 'overlay/watchers cluster/watcher',
+	'src/overlay/locks/': 'cluster/lock cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
+	'src/overlay/plugins/': 'daemon/hooks daemon/validator daemon/apply cluster/hooks',
+	'src/overlay/stages/': `${READS} daemon/journal daemon/undo cluster/apply cluster/nearly-full cluster/no-quorum overlay/watchers`,
+	'src/overlay/validation/': 'daemon/validator daemon/moved daemon/restart cluster/hooks',
+	'src/repair/': 'repair/',
+	'src/repair/after-heal/':
+		'repair/resurrected-files repair/reverted-write cluster/differential recovery/power-cut',
+	'src/repair/brick-health/':
+		'cluster/bad- cluster/nearly-full repair/full-disk repair/rollback repair/dead-client repair/mistaken',
+	'src/repair/purge/': 'repair/purge',
+	'src/repair/quorum-loss/': 'recovery/recover recovery/off-in-turns recovery/operator',
+	'src/repair/scrub/': 'repair/scrub repair/automatic-scrub repair/xattr-budget repair/reverted-write',
+	'src/repair/seed/': 'membership/new-server membership/growth repair/rebuild',
+	'src/repair/split-brain/': 'repair/split-brain recovery/power-cut',
+	'src/store/': `${READS} cluster/undo daemon/journal cluster/watchers repair/resurrected-files`,
+	'src/store/backup/': 'daemon/backup cluster/backup recovery/recover.',
+	'src/store/history/': 'daemon/history daemon/undo cluster/undo repair/purge repair/reverted-write',
+	'src/store/lease/': `${READS} checker/`,
+	'src/store/mirror/': `${READS} cluster/no-quorum cluster/own-writes overlay/mirror fuse/hung-follower membership/new-node`,
+	'src/store/transaction/': 'daemon/apply cluster/apply crash/commit',
+	'src/system/': `${CALLS} gluster/ daemon/lifecycle daemon/validator cluster/hung-mount`,
+	'bench/': 'commands/bench',
+	'docs/': '',
+	'docs/guides/': 'commands/guides',
+	'docs/guides/NODES.md':
+		'commands/guides membership/cloned membership/emptied membership/new-addresses membership/replaced',
+	'docs/guides/RECOVERY.md': 'commands/guides recovery/recover. recovery/off-in-turns',
+	'docs/guides/TROUBLESHOOTING.md':
+		'commands/guides cluster/odd-clusters repair/automatic-scrub repair/rebuild repair/split-brain',
+	'docs/tutorial/': 'commands/demo cluster/locked-updates',
+	'examples/': 'commands/guides commands/ansible cluster/locked-updates cluster/hooks daemon/validator-user',
+	'packaging/': 'commands/ daemon/service membership/upgrade',
+	'scripts/': 'commands/',
+	'hekafs-up': 'commands/hekafs-up commands/demo',
+	'README.md': 'commands/guides',
+	'native-tests/demo/': 'commands/demo',
+	'native-tests/runner/': 'runner/',
+	...Object.fromEntries(
+		['native-tests/', 'test/', 'findings/', '.github/', 'CHANGELOG.md'].map(path => [path, '']),
+	),
+};
+
+/**
+ * Lists the files that differ between a commit and the working tree, including untracked ones.
+ * @throws Error with git's message if there is no such commit.
+ */
+export const listChangedFiles = (commit: string): string[] =>
+	[
+		['diff', '--name-only', '--no-renames', '-z', commit, '--'],
+		['ls-files', '--others', '--exclude-standard', '-z'],
+	]
+		// Under sudo the clone belongs to another user (git-config(1), safe.directory).
+		.flatMap(args => execFileSync('git', ['-c', 'safe.directory=*', ...args], {encoding: 'utf8'}).split('\0'))
+		.filter(path => path !== '');
+
+/** Returns the changed files of the native tests, and all that import or start one, directly or not. */
+const findUsers = (changed: readonly string[]): ReadonlySet<string> => {
+	const sources = listFiles('native-tests').map(path => [path, readFileSync(path, 'utf8')] as const);
+	const users = new Set(changed.filter(path => isNative(path) && !path.endsWith('.md')));
+	// Iteration over a Set reaches the elements that it adds.
+	for (const used of users) {
+		const names = [basename(used), basename(used).replace(/\.ts$/, '.js')];
+		for (const [path, text] of sources)
+			if (
+				names.some(
+					name => text.includes(`/${name}'`) || text.includes(`/${name}\``) || text.includes(`'${name}'`),
+				)
+			)
+				users.add(path);
+	}
+	return users;
+};
+
+/**
+ * Returns all unit test files, and the native ones that these changes can affect. Any change of src/ selects the smoke test.
+ * @param changed Paths in the clone, which need not exist any longer.
+ */
+export const listAffectedTests = (changed: readonly string[]): string[] => {
+	const paths = Object.keys(SUBJECTS).sort((a, b) => b.length - a.length);
+	const beginnings = changed.flatMap(file => {
+		const path = paths.find(each => file.startsWith(each));
+		if (path === undefined) return '';
+		return [...(SUBJECTS[path]!.match(/\S+/g) ?? []), ...(file.startsWith('src/') ? ['cluster/smoke'] : [])];
+	});
+	const users = findUsers(changed);
+	return listTestFiles().filter(
+		file =>
+			!isNative(file) || users.has(file) || beginnings.some(each => `${toName(file)}.`.startsWith(each)),
+	);
+};
