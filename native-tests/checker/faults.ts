@@ -181,9 +181,7 @@ const cyclePower = async ({
 	await cutPower([host]);
 	await delay(holdMs);
 	const hasExited = await becomesTrue(() => !cluster.daemon(host).running());
-	await host.powerOn();
-	await host.startGlusterd();
-	await cluster.start(host);
+	await cluster.boot(host);
 	onRestarted(fromUs);
 	await onPowerRestored();
 	return hasExited;

@@ -14,7 +14,6 @@ import {mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
 import {type ReadCounts, fetchReadCounts} from '../support/cluster/read-sources.ts';
 import {countSeededBricks, createFillerFiles, SEEDED_FILES} from '../support/cluster/seeding.ts';
-import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {createControlFile, readUnderLeases} from './client-control.ts';
 import {
@@ -401,7 +400,7 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 export const runConsistencyChecker = async (options: CheckOptions): Promise<CheckResult> => {
 	await using cluster = await Cluster.startServing(NODES, SERVERS, {
 		beforeStart: mountExt4Disk,
-		env: DEFAULT_TIMING,
+		isAsShipped: true,
 	});
 	let passed = false;
 	try {

@@ -1,4 +1,4 @@
-/** `hfs_config apply` on three nodes: what readers, writers, backups, mirrors and hooks see of a commit. */
+/** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -10,7 +10,6 @@ import {
 	APPLY_RELEASE,
 	RELEASE_SOURCE,
 	RELEASE_TARGET,
-	PAUSABLE,
 } from '../support/cluster/releases.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
@@ -19,8 +18,7 @@ import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const threeServers = sharedCluster(3, 3, PAUSABLE);
-const useCluster = bySize({small: sharedCluster(3, 1, PAUSABLE), full: threeServers});
+const threeServers = sharedCluster(3);
 
 const applyRelease = async (host: Host, number: number): Promise<string> => {
 	const listing = await writeRelease(host, number);
@@ -46,7 +44,7 @@ nativeTest(
 	NEEDS,
 	'a commit that outlasts the deadline delays only its directory, and nothing shows a part of it',
 	async t => {
-		const cluster = await useCluster(t);
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const before = await applyRelease(h1, 1);
 		await using near = await h1.spawn(['python3', '-c', READER]);
@@ -85,7 +83,7 @@ nativeTest(
 	NEEDS,
 	'a change in the path is a conflict that names its author, and a change elsewhere is none',
 	async t => {
-		const cluster = await useCluster(t);
+		const cluster = await threeServers(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await applyRelease(h1, 3);
 		await writeRelease(h1, 4);
@@ -145,7 +143,7 @@ nativeTest(
 	[...NEEDS, 'haproxy'],
 	'rotates a certificate with its key under HAProxy, and rolls back a failed reload',
 	async t => {
-		const cluster = await useCluster(t);
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		for (const host of [h2, h3]) {
 			const service = await host.spawn(['sh', '-c', SERVICE]);
@@ -216,7 +214,9 @@ const POLL_NAME = `import glob, os, sys
 path = glob.glob('/run/hekafs/gen/*')[0] + f'/{sys.argv[1]}/entry'
 for _ in range(200000): os.path.lexists(path)`;
 
-for (const [kind, create] of Object.entries({file: 'echo $i >new', symlink: 'ln -s $i new'}))
+const REPLACEMENTS = {file: 'echo $i >new', ...bySize({small: {}, full: {symlink: 'ln -s $i new'}})};
+
+for (const [kind, create] of Object.entries(REPLACEMENTS))
 	nativeTest(
 		NEEDS,
 		`a ${kind} that was replaced during a lookup has its own times, and causes no conflict`,

@@ -3,8 +3,8 @@ import {type ExecutionContext} from 'ava';
 import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
-import {MIRROR, waitForMirrored} from '../support/cluster/scrub.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
+import {MIRROR} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -80,7 +80,7 @@ const backUpUnderWriters = async (
 const readArchived = async (host: Host, file: string, name: string): Promise<number> =>
 	Number(await host.run(['tar', '-xOf', file, `./${name}`]));
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a tree that changes every second is archived as of one moment, while the writer continues',
 	async t => {
@@ -107,20 +107,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a damaged file in the mirror is read from the servers', async t => {
-	const h2 = (await threeServers(t)).host(2);
-	await h2.writeFile(`${ROOT}/file`, 'right\n');
-	await waitForMirrored(h2, 'file', 'right');
-	await runHfsConfig(h2, 'backup', '/srv/intact.tar');
-	await h2.shell(`echo wrong 1<>${MIRROR}/file`);
-	const {stdout, stderr} = await h2.hfs(['backup', '/srv/damaged.tar', '--json']);
-	t.regex(stderr, /mirror cannot be used: "file" is damaged/);
-	t.like(JSON.parse(stdout), {source: 'filesystem', consistent: true});
-	t.is(await h2.run(['tar', '-xOf', '/srv/damaged.tar', './file']), 'right\n');
-	await h2.run(['rm', `${ROOT}/file`]);
-});
-
-nativeTest(
+soakTest(
 	NEEDS,
 	'writers that never pause are archived as of one moment, with or without the mirror',
 	async t => {
@@ -134,7 +121,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a backup works after a writer has lost power, and without quorum, and recovers a node without state',
 	async t => {

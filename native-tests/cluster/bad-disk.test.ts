@@ -5,8 +5,8 @@ import {
 	fetchStatus,
 	ROOT,
 	runHfsConfig,
-	SENTINELS,
 	waitForSentinel,
+	waitForReason,
 } from '../support/cluster/cluster.ts';
 import {
 	freezeDisk,
@@ -18,7 +18,7 @@ import {
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {mountExt4Disk} from '../support/faults/loop-disk.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -31,14 +31,6 @@ const fourNodes = sharedCluster(4, 3, {beforeStart: mountExt4Disk});
 const PAUSE_MAX_MS = 10_000;
 /** As in lost-server.test.ts: the outcome of one exclusive operation may be unknown when a brick disconnects. */
 const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
-
-const waitForReason = async (hosts: readonly Host[], pattern: RegExp): Promise<void> => {
-	for (const host of hosts)
-		await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
-			what: `the reason on ${host.name} matches ${String(pattern)}`,
-			intervalMs: 250,
-		});
-};
 
 /** Waits until every node names h3, its device and the fault. */
 const waitForWithdrawal = async (cluster: Cluster, fault: string): Promise<void> => {
@@ -101,7 +93,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a client with a stalled disk reads and writes through the servers', async t => {
+soakTest(NEEDS, 'a client with a stalled disk reads and writes through the servers', async t => {
 	const cluster = await fourNodes(t);
 	const h4 = cluster.host(4);
 	{
@@ -117,7 +109,7 @@ nativeTest(NEEDS, 'a client with a stalled disk reads and writes through the ser
 	await waitUntilReconnected(t, cluster);
 });
 
-nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster recovers by itself', async t => {
+soakTest(NEEDS, 'no server withdraws when all disks stall, and the cluster recovers by itself', async t => {
 	const cluster = await fourNodes(t);
 	const servers = cluster.lab.hosts.slice(0, 3);
 	const listBricks = (): unknown =>
@@ -140,7 +132,7 @@ nativeTest(NEEDS, 'no server withdraws when all disks stall, and the cluster rec
 	await checkReadsAndWrites(t, cluster, cluster.host(4));
 });
 
-nativeTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async t => {
+soakTest(NEEDS, 'a server with a very slow disk withdraws, and returns', async t => {
 	const cluster = await fourNodes(t);
 	const reports = await runWriters([cluster.host(1)], async throttle => {
 		await using _slow = slowDownDisk(cluster.host(3));
@@ -158,7 +150,7 @@ const FAILURES = [
 ] as const;
 
 for (const [fault, inject] of bySize({small: FAILURES.slice(0, 1), full: [...FAILURES]}))
-	nativeTest(NEEDS, `a server whose disk ${fault} withdraws, and keeps working as a client`, async t => {
+	soakTest(NEEDS, `a server whose disk ${fault} withdraws, and keeps working as a client`, async t => {
 		const cluster = await fourNodes(t);
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
 		const reports = await runWriters([h1], async throttle => {
@@ -190,20 +182,15 @@ nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum n
 	await waitUntilReconnected(t, cluster);
 });
 
-// Last, because it changes the server set of the shared cluster.
-nativeTest(
-	NEEDS,
-	'a client with a stalled disk follows changes of the keyring and the server set',
-	async t => {
-		const cluster = await fourNodes(t);
-		const h4 = cluster.host(4);
-		await using _frozen = await freezeDisk(h4);
-		await runHfsConfig(cluster.host(2), 'rotate-key');
-		t.is((await fetchStatus(h4)).gate.state, 'open');
-		await runHfsConfig(cluster.host(3), 'retire');
-		await checkReadsAndWrites(t, cluster, h4);
-		await waitFor(async () => (await fetchStatus(h4)).set?.servers.length === 2, {
-			what: 'h4 has the new set',
-		});
-	},
-);
+soakTest(NEEDS, 'a client with a stalled disk follows changes of the keyring and the server set', async t => {
+	const cluster = await fourNodes(t);
+	const h4 = cluster.host(4);
+	await using _frozen = await freezeDisk(h4);
+	await runHfsConfig(cluster.host(2), 'rotate-key');
+	t.is((await fetchStatus(h4)).gate.state, 'open');
+	await runHfsConfig(cluster.host(3), 'retire');
+	await checkReadsAndWrites(t, cluster, h4);
+	await waitFor(async () => (await fetchStatus(h4)).set?.servers.length === 2, {
+		what: 'h4 has the new set',
+	});
+});

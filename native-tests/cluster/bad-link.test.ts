@@ -4,7 +4,7 @@ import {BACKOFF_MS} from '../../src/repair/brick-health/withdrawal.ts';
 import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {flapLink, loseLargePackets, loseSomePackets} from '../support/faults/link-faults.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize, DEFAULT_TIMING} from '../support/size.ts';
@@ -35,7 +35,7 @@ const FAULTS = [
 ] as const;
 
 for (const [fault, inject] of bySize({small: FAULTS.slice(0, 1), full: [...FAULTS]}))
-	nativeTest(NEEDS, `a server with ${fault} stays out, and returns when the link is sound`, async t => {
+	soakTest(NEEDS, `a server with ${fault} stays out, and returns when the link is sound`, async t => {
 		const cluster = await threeServers(t);
 		const [h1, h3] = [cluster.host(1), cluster.host(3)];
 		const [report] = await runWriters([h1], async throttle => {
@@ -64,7 +64,7 @@ for (const [fault, inject] of bySize({small: FAULTS.slice(0, 1), full: [...FAULT
 		await cluster.waitForIdenticalBricks(cluster.lab.hosts);
 	});
 
-nativeTest(NEEDS, 'a withdrawn server returns despite its link when the others lose quorum', async t => {
+soakTest(NEEDS, 'a withdrawn server returns despite its link when the others lose quorum', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await using _fault = flapLink(h3);

@@ -14,28 +14,28 @@ import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {MANUAL_MOUNT, mountManually} from '../support/cluster/manual-mount.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
-const MANUAL_MOUNT = '/mnt/m';
-/** h3 is not a server, so the other nodes still get leases when it is gone. */
-const threeNodes = sharedCluster(3, bySize({small: 1, full: 2}));
+/** The tests use two of the three servers, and h4, which is not a server. */
+const fourNodes = sharedCluster(4, 3);
 
 interface Fixture {
 	readonly cluster: Cluster;
 	readonly hosts: readonly [Host, Host, Host];
-	/** One for each host, with paths relative to the test's directory. */
+	/** One for each of these hosts, with paths relative to the test's directory. */
 	readonly agents: readonly [Agent, Agent, Agent];
 }
 
 /** Creates a directory for one test, runs a shell script in it on h1, and starts the agents. */
 const setUp = async (t: ExecutionContext, name: string, script: string): Promise<Fixture> => {
-	const cluster = await threeNodes(t);
-	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	const cluster = await fourNodes(t);
+	const [h1, h2, h4] = [cluster.host(1), cluster.host(2), cluster.host(4)];
 	await h1.shell(`set -e; umask 022; mkdir "$1"; cd "$1"; ${script}`, [`${ROOT}/${name}`]);
 	const startAgent = async (host: Host): Promise<Agent> => {
 		const agent = new Agent(host.namespaces.enter, `${ROOT}/${name}`);
@@ -43,8 +43,8 @@ const setUp = async (t: ExecutionContext, name: string, script: string): Promise
 		await agent.run('list', '');
 		return agent;
 	};
-	const agents = await Promise.all([startAgent(h1), startAgent(h2), startAgent(h3)]);
-	return {cluster, hosts: [h1, h2, h3], agents};
+	const agents = await Promise.all([startAgent(h1), startAgent(h2), startAgent(h4)]);
+	return {cluster, hosts: [h1, h2, h4], agents};
 };
 
 /** Reads files until the host's mirror serves them, and asserts their content each time. */
@@ -179,7 +179,7 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 		'wait',
 		`for i in $(seq 101 ${100 + rounds}); do mkdir ../wait$i; printf old >../wait$i/f; printf new >../wait$i/g; done`,
 	);
-	const [h1, , h3] = hosts;
+	const [h1, , h4] = hosts;
 	const [writer, , reader] = agents;
 	for (let version = 101; version <= 100 + rounds; version++) {
 		// A directory that is changed again and again would stay announced.
@@ -194,7 +194,7 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 			what: 'the writer has withdrawn',
 			intervalMs: 10,
 		});
-		await readUntilMirrorServes(h3, checkOld);
+		await readUntilMirrorServes(h4, checkOld);
 		// The last of these reads starts a new lease just before the change.
 		for (let i = 0; i < 3; i++) {
 			await delay(pauseMs);
@@ -249,7 +249,7 @@ nativeTest(
 	'a write through a remotely renamed file or working directory reaches the mirrors',
 	async t => {
 		const {hosts, agents} = await setUp(t, 'renamed', 'mkdir d other; printf old >d/f; printf old >g');
-		const [a1, a2, a3] = agents;
+		const [a1, a2, a4] = agents;
 		await a1.run('open', 'g', 'g', 'rw');
 		await a1.run('chdir', 'd');
 		await a2.run('rename', 'd', 'e');
@@ -258,7 +258,7 @@ nativeTest(
 		await a2.run('mkdir', 'd');
 		for (const path of ['d/f', 'g']) await a2.run('create', path, 'two');
 		const files = {'d/f': 'two', g: 'two', 'e/f': 'old', 'other/h': 'old'};
-		await checkUntilMirrorServes(t, hosts[2], a3, files);
+		await checkUntilMirrorServes(t, hosts[2], a4, files);
 
 		await a1.run('pwrite', 'g', 0, 'new');
 		await a1.run('close', 'g');
@@ -266,7 +266,7 @@ nativeTest(
 		// A renamed working directory may give ESTALE (docs/reference/FILESYSTEM.md). The write must then have no effect.
 		if ('errno' in answer) t.is(answer.errno, 'ESTALE');
 		t.log(`write in the renamed working directory: ${JSON.stringify(answer)}`);
-		await checkUntilMirrorServes(t, hosts[2], a3, {
+		await checkUntilMirrorServes(t, hosts[2], a4, {
 			...files,
 			'e/f': 'errno' in answer ? 'old' : 'new',
 			'other/h': 'new',
@@ -274,11 +274,11 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'concurrent mkdir -p succeeds, and a remotely removed directory behaves as a local one',
 	async t => {
-		const cluster = await threeNodes(t);
+		const cluster = await fourNodes(t);
 		const directory = `${ROOT}/changing`;
 		await cluster.host(1).run(['mkdir', directory]);
 		const nodes = cluster.lab.hosts.map(({namespaces}) => ({prefix: namespaces.enter, directory}));
@@ -292,32 +292,20 @@ nativeTest(
 	},
 );
 
-/** Mounts the volume at `MANUAL_MOUNT` until the test ends. This mount bypasses the overlay. */
-const mountManually = async (t: ExecutionContext, host: Host): Promise<void> => {
-	await host.writeFile('/run/by-hand.vol', await runHfsConfig(host, 'volfile'));
-	await host.shell('mkdir -p "$1" && glusterfs -f /run/by-hand.vol -l /run/by-hand.log "$1"', [MANUAL_MOUNT]);
-	t.teardown(async () => {
-		await host.run(['umount', '-l', MANUAL_MOUNT]);
-	});
-	await waitFor(async () => (await host.exec(['cat', `${MANUAL_MOUNT}/.hekafs/set`])).exitCode === 0, {
-		what: 'the manual mount works',
-	});
-};
-
 const MANUAL_HOOK = `#!/bin/sh
 # hekafs-paths: manual/f
 cat "$HEKAFS_ROOT/manual/f" >/run/hook-saw
 `;
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'rescan shows a change through a manual mount at once, and opens no unchanged directory',
 	async t => {
 		// A smaller tree is scanned through the mount (LISTED_MIN_ENTRIES in src/store/mirror/follower.ts).
 		const directories = 200;
 		const {hosts, agents} = await setUp(t, 'manual', `printf old >f; mkdir $(seq ${directories})`);
-		const [h1, h2, h3] = hosts;
-		const [a1, , a3] = agents;
+		const [h1, h2, h4] = hosts;
+		const [a1, , a4] = agents;
 		const waitForHook = async (text: string): Promise<unknown> =>
 			waitFor(async () => (await h2.exec(['cat', '/run/hook-saw'])).stdout === text, {
 				what: `the hook sees ${text}`,
@@ -333,16 +321,16 @@ nativeTest(
 		await mountManually(t, h2);
 		await waitForHook('old');
 		await checkUntilMirrorServes(t, h1, a1, {f: 'old'});
-		await checkUntilMirrorServes(t, h3, a3, {f: 'old'});
-		const countRequests = await startRequestCounter([h3]);
+		await checkUntilMirrorServes(t, h4, a4, {f: 'old'});
+		const countRequests = await startRequestCounter([h4]);
 		await h2.shell(`printf new 1<>${MANUAL_MOUNT}/manual/f`);
 		await runHfsConfig(h1, 'rescan');
 		await checkUntilMirrorServes(t, h1, a1, {f: 'new'});
-		// No client reads on h2 and h3.
-		await waitFor(async () => (await h3.readFile(`${MIRROR_TREE}/manual/f`)) === 'new', {
-			what: 'h3 mirrors the change',
+		// No client reads on h2 and h4.
+		await waitFor(async () => (await h4.readFile(`${MIRROR_TREE}/manual/f`)) === 'new', {
+			what: 'h4 mirrors the change',
 		});
-		await checkUntilMirrorServes(t, h3, a3, {f: 'new'});
+		await checkUntilMirrorServes(t, h4, a4, {f: 'new'});
 		const {OPENDIR = 0} = (await countRequests()).byKind;
 		t.true(OPENDIR < directories, `${OPENDIR} requests`);
 		await waitForHook('new');
@@ -350,7 +338,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
-	const cluster = await threeNodes(t);
+	const cluster = await fourNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await mountManually(t, h2);
 	const record = `${MANUAL_MOUNT}/.hekafs/set`;
@@ -375,12 +363,12 @@ nativeTest(
 			'back',
 			`for f in ${names.join(' ')} same; do printf first >$f; done`,
 		);
-		const [h1, , h3] = hosts;
-		const [a1, , a3] = agents;
-		await checkUntilMirrorServes(t, h3, a3, {replaced: 'first'});
+		const [h1, , h4] = hosts;
+		const [a1, , a4] = agents;
+		await checkUntilMirrorServes(t, h4, a4, {replaced: 'first'});
 		// Blocks the mirror, as if quorum were lost before it could apply the changes.
 		const blocked = ['', ...names].map(name => `${MIRROR_TREE}/back/${name}`);
-		await h3.run(['chattr', '+i', ...blocked]);
+		await h4.run(['chattr', '+i', ...blocked]);
 		try {
 			await a1.run('create', 'new', 'later');
 			await a1.run('rename', 'new', 'replaced');
@@ -390,45 +378,45 @@ nativeTest(
 				what: 'the writer has withdrawn',
 			});
 			const latest = [{value: 'later'}, {value: 'later'}, {errno: 'ENOENT'}];
-			for (const [i, name] of names.entries()) t.deepEqual(await a3.call('read', name), latest[i], name);
+			for (const [i, name] of names.entries()) t.deepEqual(await a4.call('read', name), latest[i], name);
 
-			await runHfsConfig(h3, 'reload');
-			await waitForSentinel(h3, 'writable', true);
-			const killed = cluster.daemon(h3);
+			await runHfsConfig(h4, 'reload');
+			await waitForSentinel(h4, 'writable', true);
+			const killed = cluster.daemon(h4);
 			killed.signal('SIGKILL');
 			await killed.exited;
-			await cluster.start(h3);
+			await cluster.start(h4);
 
-			await waitForSentinel(h3, 'writable', true);
+			await waitForSentinel(h4, 'writable', true);
 			await h1.writeFile(`${ROOT}/back/theirs`, 'read');
-			await h3.shell(`cd ${ROOT}/back && cat theirs && printf written >mine.new && mv mine.new mine`);
+			await h4.shell(`cd ${ROOT}/back && cat theirs && printf written >mine.new && mv mine.new mine`);
 
-			await h3.partition();
-			await waitForSentinel(h3, 'writable', false);
-			await waitFor(async () => (await fetchStatus(h3)).mirror?.serving === true, {
-				what: 'h3 reads from its mirror',
+			await h4.partition();
+			await waitForSentinel(h4, 'writable', false);
+			await waitFor(async () => (await fetchStatus(h4)).mirror?.serving === true, {
+				what: 'h4 reads from its mirror',
 			});
 			for (const [i, name] of names.entries()) {
-				const answer = await a3.call('read', name);
+				const answer = await a4.call('read', name);
 				if (!('errno' in answer && answer.errno === 'EROFS')) t.deepEqual(answer, latest[i], name);
 			}
-			t.is(await a3.run('read', 'same'), 'first');
-			t.deepEqual([await a3.run('read', 'theirs'), await a3.run('read', 'mine')], ['read', 'written']);
+			t.is(await a4.run('read', 'same'), 'first');
+			t.deepEqual([await a4.run('read', 'theirs'), await a4.run('read', 'mine')], ['read', 'written']);
 		} finally {
-			await h3.run(['chattr', '-i', ...blocked]);
-			await h3.healNet();
+			await h4.run(['chattr', '-i', ...blocked]);
+			await h4.healNet();
 		}
 	},
 );
 
-// This test is last because it leaves h3 powered off.
+// This test is last because it leaves h4 powered off.
 nativeTest(
 	NEEDS,
 	'after a writer is killed while announced, the mirrors serve its unjournaled write',
 	async t => {
 		const {cluster, hosts, agents} = await setUp(t, 'killed', 'printf old >f');
-		const [h1, h2, h3] = hosts;
-		const [a1, a2, a3] = agents;
+		const [h1, h2, h4] = hosts;
+		const [a1, a2, a4] = agents;
 		const checkSurvivors = async (text: string): Promise<unknown> =>
 			Promise.all([
 				checkUntilMirrorServes(t, h1, a1, {f: text}),
@@ -439,14 +427,14 @@ nativeTest(
 		await waitFor(async () => (await listAnnouncements(h1)).length === 0, {
 			what: 'earlier writers have withdrawn',
 		});
-		const clients = h3.processes().filter(({argv}) => /(^|\/)glusterfs$/.test(argv[0] ?? ''));
+		const clients = h4.processes().filter(({argv}) => /(^|\/)glusterfs$/.test(argv[0] ?? ''));
 		// The journal records a write when its descriptor is closed.
-		await a3.run('open', 'f', 'f', 'rw');
-		await a3.run('pwrite', 'f', 0, 'new');
-		cluster.daemon(h3).signal('SIGKILL');
+		await a4.run('open', 'f', 'f', 'rw');
+		await a4.run('pwrite', 'f', 0, 'new');
+		cluster.daemon(h4).signal('SIGKILL');
 		// Closes the connections, so that the bricks release the writer's locks without waiting for a TCP timeout.
-		for (const {pid} of clients) h3.kill(pid);
-		await h3.powerOff();
+		for (const {pid} of clients) h4.kill(pid);
+		await h4.powerOff();
 		t.is((await listAnnouncements(h1)).length, 1, 'the killed writer is still announced');
 
 		await checkSurvivors('new');

@@ -1,10 +1,9 @@
 /** Hooks on GlusterFS nodes: missed changes, symbolic links, wrong clocks and rejected replacements. */
-import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {repositoryPath, wrongClockSourcePath} from '../support/programs.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -33,57 +32,50 @@ const waitForRuns = async (host: Host, count: number): Promise<string[]> => {
 	return readRuns(host);
 };
 
-/** Longer than any delay after which a hook could run again. */
-const QUIET_PERIOD_MS = 6000;
+const threeServers = sharedCluster(3);
 
-nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that was down', async t => {
-	await using cluster = await Cluster.startServing(2);
+soakTest(NEEDS, 'a change runs the hook once on each node, also on one that was down', async t => {
+	const cluster = await threeServers(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const both = [h1, h2];
-	await Promise.all(both.map(async host => install(host)));
+	for (const host of [h1, h2]) {
+		await install(host);
+		t.teardown(async () => {
+			await host.run(['rm', '/etc/hekafs.d/hooks.d/haproxy']);
+		});
+	}
 	await h1.shell(`mkdir ${ROOT}/haproxy`);
-	for (const [i, writer] of [h1, h2].entries()) {
-		const startMs = performance.now();
-		await writer.shell(`echo ${writer.name} > ${ROOT}/haproxy/a.cfg`);
-		await Promise.all(
-			both.map(async host => {
-				const runs = await waitForRuns(host, i + 1);
-				t.log(
-					`changed on ${writer.name}, ran on ${host.name} after ${Math.round(performance.now() - startMs)} ms`,
-				);
-				t.is(runs.at(-1), `haproxy/a.cfg ${writer.name}+`);
-			}),
-		);
-		await delay(QUIET_PERIOD_MS);
-		for (const host of both) t.is((await readRuns(host)).length, i + 1, `${host.name}, once for one change`);
+	// A needless run would precede the run for the next change, or add its paths to it.
+	const expected: string[] = [];
+	const checkNextRun = async (line: string): Promise<void> => {
+		expected.push(line);
+		t.deepEqual(await waitForRuns(h2, expected.length), expected);
+	};
+	for (const writer of [h1, h2]) {
+		await writer.shell(`echo ${writer.name} >${ROOT}/haproxy/${writer.name}.cfg`);
+		await checkNextRun(writer === h1 ? 'haproxy/h1.cfg h1+' : 'haproxy/h2.cfg h1+h2+');
+		t.deepEqual(await waitForRuns(h1, expected.length), expected);
 	}
 
 	const daemon = cluster.daemon(h2);
 	daemon.signal('SIGKILL');
 	await daemon.exited;
-	await h1.shell(`echo killed > ${ROOT}/haproxy/a.cfg; echo b > ${ROOT}/haproxy/b.cfg`);
-	await waitForRuns(h1, 3);
+	await h1.shell(`cd ${ROOT}/haproxy; echo killed >h1.cfg; echo b >b.cfg`);
 	await cluster.start(h2);
-	t.is((await waitForRuns(h2, 3)).at(-1), 'haproxy/a.cfg haproxy/b.cfg killed+b+');
-	await waitForSentinel(h1, 'healthy', true);
-	await delay(QUIET_PERIOD_MS);
-	t.is((await readRuns(h2)).length, 3);
+	await checkNextRun('haproxy/b.cfg haproxy/h1.cfg b+killed+h2+');
 
-	const before = (await readRuns(h1)).length;
+	await waitForSentinel(h2, 'healthy', true);
 	await h2.partition();
 	await waitForSentinel(h2, 'writable', false);
 	await waitForSentinel(h1, 'degraded', true);
-	await h1.shell(`echo cut > ${ROOT}/haproxy/a.cfg; rm ${ROOT}/haproxy/b.cfg`);
-	await waitForRuns(h1, before + 1);
-	await delay(QUIET_PERIOD_MS);
-	t.is((await readRuns(h2)).length, 3, 'a partitioned node does not run the hook');
+	await h1.shell(`cd ${ROOT}/haproxy; echo cut >h1.cfg; rm b.cfg`);
+	await waitFor(async () => (await readRuns(h1)).at(-1)!.endsWith(' cut+h2+'), {what: 'the hook runs on h1'});
+	t.deepEqual(await readRuns(h2), expected, 'a partitioned node does not run the hook');
 	await h2.healNet();
-	const runs = await waitForRuns(h2, 4);
-	t.is(runs.at(-1), 'haproxy/a.cfg haproxy/b.cfg cut+');
-	await waitForSentinel(h2, 'healthy', true);
-	await delay(QUIET_PERIOD_MS);
-	t.log('runs on h1', JSON.stringify(await readRuns(h1)), 'on h2', JSON.stringify(await readRuns(h2)));
-	t.is((await readRuns(h2)).length, 4, 'the hook runs once, even after the replicas are healed');
+	await checkNextRun('haproxy/b.cfg haproxy/h1.cfg cut+h2+');
+
+	await cluster.waitUntilHealed();
+	await h1.shell(`touch ${ROOT}/haproxy/marker.cfg`);
+	await checkNextRun('haproxy/marker.cfg cut+h2+');
 });
 
 /** Installs a hook without a delay, which logs the output of a command as one line. */
@@ -116,7 +108,7 @@ const getCluster = sharedCluster(3, bySize({small: 2, full: 3}), {
 	},
 });
 
-nativeTest(NEEDS, 'a hook runs for changes behind symbolic links', async t => {
+soakTest(NEEDS, 'a hook runs for changes behind symbolic links', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.shell(`cd ${ROOT}; mkdir -p available enabled app/v1 app/v2 map/..1 map/..2
@@ -139,7 +131,7 @@ nativeTest(NEEDS, 'a hook runs for changes behind symbolic links', async t => {
 	}
 });
 
-nativeTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async t => {
+soakTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h3] = [cluster.host(1), cluster.host(3)];
 	const copy = (text: string): string =>
@@ -180,58 +172,54 @@ const DEPLOYMENTS = [
 	'{ head -c 512 /run/new.tar; sleep 4; tail -c +513 /run/new.tar; } | tar -x -b 1',
 ];
 
-nativeTest(
-	NEEDS,
-	'a rejected replacement restores the removed file on all nodes before hooks run',
-	async t => {
-		const cluster = await getCluster(t);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await h1.shell(`mkdir /run/new ${ROOT}/d; cd /run/new; echo { >a.json; tar -cf ../new.tar a.json
+soakTest(NEEDS, 'a rejected replacement restores the removed file on all nodes before hooks run', async t => {
+	const cluster = await getCluster(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.shell(`mkdir /run/new ${ROOT}/d; cd /run/new; echo { >a.json; tar -cf ../new.tar a.json
 	git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm a
 	cd ${ROOT}/d; echo 1 >a.json; chown 12:34 a.json; chmod 640 a.json; setfattr -n user.a -v b a.json; touch -d @99 a.json`);
-		for (const host of [h1, h2]) {
-			await host.shell(`install -D -m 644 -t /etc/hekafs.d ${repositoryPath}/examples/hekafs.d/syntax.mjs`);
-			await waitFor(async () => (await host.hfs(['plugins'])).stdout.includes('syntax.mjs'), {
-				what: 'the validator is loaded',
-			});
-			await installProbe(
-				host,
-				'd/*.json d/marker-*',
-				`echo read; cat d/a.json; stat -c %i d/a.json; grep -ao 'marker-.'`,
-			);
-		}
-		// A restoration has several steps, and can cause two runs. The next deployment must overlap neither, so wait for
-		// the run that an atomic change after the restoration causes.
-		let markers = 0;
-		const waitForHooks = async (): Promise<void> => {
-			const line = `read 1 ${(await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim()}`;
-			for (const host of [h1, h2]) await waitForLastRun(host, line);
-			const marker = `marker-${markers++}`;
-			await h1.shell(`mkdir ${ROOT}/d/${marker}`);
-			for (const host of [h1, h2]) await waitForLastRun(host, `${line} ${marker}`);
-		};
-		const deploy = async (command: string, reader = h2): Promise<void> => {
-			const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
-			const {stdout, stderr} = await h1.exec(['sh', '-c', `cd ${ROOT}/d; ${command}; ${describe}`]);
-			t.is(stdout, '1\n12:34 640 99\nb', command);
-			t.is(await reader.shell(describe), stdout, command);
-			// git ignores the result of close(2).
-			if (!command.startsWith('git')) t.regex(stderr, /Operation canceled/);
-		};
+	for (const host of [h1, h2]) {
+		await host.shell(`install -D -m 644 -t /etc/hekafs.d ${repositoryPath}/examples/hekafs.d/syntax.mjs`);
+		await waitFor(async () => (await host.hfs(['plugins'])).stdout.includes('syntax.mjs'), {
+			what: 'the validator is loaded',
+		});
+		await installProbe(
+			host,
+			'd/*.json d/marker-*',
+			`echo read; cat d/a.json; stat -c %i d/a.json; grep -ao 'marker-.'`,
+		);
+	}
+	// A restoration has several steps, and can cause two runs. The next deployment must overlap neither, so wait for
+	// the run that an atomic change after the restoration causes.
+	let markers = 0;
+	const waitForHooks = async (): Promise<void> => {
+		const line = `read 1 ${(await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim()}`;
+		for (const host of [h1, h2]) await waitForLastRun(host, line);
+		const marker = `marker-${markers++}`;
+		await h1.shell(`mkdir ${ROOT}/d/${marker}`);
+		for (const host of [h1, h2]) await waitForLastRun(host, `${line} ${marker}`);
+	};
+	const deploy = async (command: string, reader = h2): Promise<void> => {
+		const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
+		const {stdout, stderr} = await h1.exec(['sh', '-c', `cd ${ROOT}/d; ${command}; ${describe}`]);
+		t.is(stdout, '1\n12:34 640 99\nb', command);
+		t.is(await reader.shell(describe), stdout, command);
+		// git ignores the result of close(2).
+		if (!command.startsWith('git')) t.regex(stderr, /Operation canceled/);
+	};
+	await waitForHooks();
+	for (const command of DEPLOYMENTS) {
+		await deploy(command);
 		await waitForHooks();
-		for (const command of DEPLOYMENTS) {
-			await deploy(command);
-			await waitForHooks();
-		}
-		for (const host of [h1, h2])
-			t.deepEqual(
-				(await readRuns(host)).filter(line => /^read(?! 1 )/.test(line)),
-				[],
-			);
-		await deploy('git --git-dir /run/new/.git checkout -f');
-		const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
-		t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
-		await h2.powerOff();
-		await deploy(DEPLOYMENTS[1]!, cluster.host(3));
-	},
-);
+	}
+	for (const host of [h1, h2])
+		t.deepEqual(
+			(await readRuns(host)).filter(line => /^read(?! 1 )/.test(line)),
+			[],
+		);
+	await deploy('git --git-dir /run/new/.git checkout -f');
+	const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
+	t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
+	await h2.powerOff();
+	await deploy(DEPLOYMENTS[1]!, cluster.host(3));
+});

@@ -1,9 +1,12 @@
 /** Measures how quickly hekafsd and the sentinels respond while the private mount or every server hangs. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {Cluster, ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const oneServer = sharedCluster(1);
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -15,9 +18,9 @@ const findPid = (host: Host, text: string): number => {
 };
 
 nativeTest(NEEDS, 'hekafsd and ps respond while glusterfs is stopped', async t => {
-	await using cluster = await Cluster.startServing(1);
+	const cluster = await oneServer(t);
 	const h1 = cluster.host(1);
-	const holder = await h1.spawn(['sh', '-c', `exec 3>${ROOT}/held; echo held >&3; sleep 60`]);
+	const holder = await h1.spawn(['sh', '-c', `exec 3>${ROOT}/held; echo held >&3; exec sleep 60`]);
 	await waitFor(async () => (await h1.shell(`cat ${ROOT}/held || true`)) === 'held\n', {
 		what: 'the file is open',
 	});
@@ -54,6 +57,7 @@ nativeTest(NEEDS, 'hekafsd and ps respond while glusterfs is stopped', async t =
 			longest[what] < 3000 + 3 * baseline[what],
 			`${what}: ${longest[what]} ms, baseline ${baseline[what]} ms`,
 		);
+	await h1.run(['rm', '/etc/hekafs.d/any.js']);
 	holder.signal('SIGTERM');
 	await waitForSentinel(h1, 'writable', true);
 });
@@ -62,7 +66,7 @@ nativeTest(
 	NEEDS,
 	'sentinels respond at once while glusterfs is stopped and while all servers are down',
 	async t => {
-		await using cluster = await Cluster.startServing(1);
+		const cluster = await oneServer(t);
 		const h1 = cluster.host(1);
 		/** Returns the sorted latencies of 300 stat calls on a sentinel, in milliseconds. */
 		const measureLatencies = async (): Promise<number[]> => {

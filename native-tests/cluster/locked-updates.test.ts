@@ -4,12 +4,12 @@ import {readManualCommands} from '../support/documents/manual-page.ts';
 import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const threeNodes = sharedCluster(3, 2);
+const threeServers = sharedCluster(3);
 
 const IN_PLACE = 'n=$(cat counter); echo $((n + 1)) >counter';
 const REPLACED = 'n=$(cat counter); echo $((n + 1)) >.counter.$$ && mv .counter.$$ counter';
@@ -63,7 +63,7 @@ const checkReadThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host)
 };
 
 nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wrote', async t => {
-	const cluster = await threeNodes(t);
+	const cluster = await threeServers(t);
 	const hosts = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const shell = async (line: string): Promise<string[]> =>
 		Promise.all(
@@ -96,11 +96,11 @@ nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wr
 	await hosts[0]!.run(['rm', '-r', `${ROOT}/tenants/acme`]);
 });
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'the example scripts never assign overlapping ranges when run on three nodes at once',
 	async t => {
-		const cluster = await threeNodes(t);
+		const cluster = await threeServers(t);
 		const hosts = cluster.lab.hosts;
 		const examples = new URL('../../../examples/', import.meta.url).pathname;
 		// All three nodes compete for the same ranges.

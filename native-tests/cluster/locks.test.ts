@@ -7,7 +7,7 @@ import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/c
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -122,7 +122,7 @@ const checkRollingRestart = async (
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
-nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
+soakTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
 	const cluster = await oneServer(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const start = await createLockerFactory(t, h1);
@@ -134,7 +134,7 @@ nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder',
 	checkNoOverlap(t, holder, contender);
 });
 
-nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
+soakTest(NEEDS, 'locks survive changes of the server set', async t => {
 	const cluster = await oneServer(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const [lastToServe, client] = cluster.lab.hosts.slice(-2) as [Host, Host];
@@ -159,8 +159,7 @@ nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 		await waitForAllKinds(contender, 'a contender gets the locks of a dead holder');
 });
 
-// The last test on this shared cluster, because it leaves two servers.
-nativeTest(
+soakTest(
 	NEEDS,
 	'a node that follows a server set change too late reports lost locks to the holder',
 	async t => {
@@ -181,7 +180,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a node that was partitioned before a server set change reports lost locks, even if it follows in time',
 	async t => {
@@ -204,65 +203,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'hfs_config locks lists holders and waiters of all nodes, and names an unresponsive node',
-	async t => {
-		const cluster = await twoServers(t);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		const start = await createLockerFactory(t, h1);
-		const directory = `locks-${directories}`;
-		const list = async (path: string): Promise<string[]> =>
-			(JSON.parse(await runHfsConfig(h1, 'locks', '--json', path)) as ClusterLocks).locks.map(
-				lock =>
-					`${lock.path} ${lock.node} ${lock.kind} ${lock.mode} ${lock.state} ${lock.command} ${lock.user}`,
-			);
-		await start(h2, 'hold');
-		t.deepEqual(await list(directory), [
-			`${directory}/fcntl h2 posix exclusive held python3 root`,
-			`${directory}/fcntl-range h2 posix exclusive held python3 root`,
-			`${directory}/fcntl-shared h2 posix shared held python3 root`,
-			`${directory}/flock h2 flock exclusive held python3 root`,
-			`${directory}/flock-shared h2 flock shared held python3 root`,
-		]);
-
-		// As in hekafs(7): flock(1) exits at once, and the shell holds the lock.
-		const file = `${ROOT}/${directory}/script`;
-		await h1.shell(`touch ${file} && chmod 644 ${file}`);
-		const script = `exec 9<${file} && flock 9 && echo "held $$" && exec sleep 600`;
-		const holder = await h2.spawn([
-			'setpriv',
-			'--reuid=65534',
-			'--regid=65534',
-			'--clear-groups',
-			'sh',
-			'-c',
-			script,
-		]);
-		t.teardown(async () => holder[Symbol.asyncDispose]());
-		await holder.waitForOutput(/^held \d+$/m);
-		const pid = /^held (\d+)$/m.exec(holder.output())![1]!;
-		const waiter = await h1.spawn(['flock', file, 'true']);
-		t.teardown(async () => waiter[Symbol.asyncDispose]());
-		const expected = [
-			`${directory}/script h2 flock exclusive held sleep nobody`,
-			`${directory}/script h1 flock exclusive waiting flock root`,
-		];
-		await waitFor(async () => (await list(file)).join() === expected.join(), {what: expected.join(', ')});
-
-		cluster.daemon(h3).signal('SIGSTOP');
-		const partial = await h1.hfs(['locks', file]).finally(() => cluster.daemon(h3).signal('SIGCONT'));
-		t.is(partial.exitCode, 3);
-		t.regex(partial.stdout, new RegExp(`/script +h2 +flock +exclusive +held +${pid} +sleep +nobody$`, 'm'));
-		t.regex(partial.stderr, /^Could not list the locks on h3: .*did not respond/m);
-
-		holder.signal('SIGKILL');
-		t.is(await waiter.exited, 0);
-		await waitFor(async () => (await list(file)).length === 0, {what: 'released locks are not listed'});
-	},
-);
-
-nativeTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
+soakTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
 	const cluster = await twoServers(t);
 	// The third node had not joined yet when the second began to serve.
 	const held = await cluster.host(1).shell('cd /var/lib/hekafs/bricks/*/.hekafs && ls -d keep-loc* || true');
@@ -274,7 +215,7 @@ nativeTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
 	);
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'restarting the first of two servers while the second is down reports lost locks to the holder',
 	async t => {
@@ -334,3 +275,61 @@ nativeTest(NEEDS, 'a remount keeps the locks of the node', async t => {
 		t.false(cluster.readDaemonOutput(h1).includes(`locks-${directories}/flock`), `no loss is logged ${when}`);
 	}
 });
+
+nativeTest(
+	NEEDS,
+	'hfs_config locks lists holders and waiters of all nodes, and names an unresponsive node',
+	async t => {
+		const cluster = await threeServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const start = await createLockerFactory(t, h1);
+		const directory = `locks-${directories}`;
+		const list = async (path: string): Promise<string[]> =>
+			(JSON.parse(await runHfsConfig(h1, 'locks', '--json', path)) as ClusterLocks).locks.map(
+				lock =>
+					`${lock.path} ${lock.node} ${lock.kind} ${lock.mode} ${lock.state} ${lock.command} ${lock.user}`,
+			);
+		await start(h2, 'hold');
+		t.deepEqual(await list(directory), [
+			`${directory}/fcntl h2 posix exclusive held python3 root`,
+			`${directory}/fcntl-range h2 posix exclusive held python3 root`,
+			`${directory}/fcntl-shared h2 posix shared held python3 root`,
+			`${directory}/flock h2 flock exclusive held python3 root`,
+			`${directory}/flock-shared h2 flock shared held python3 root`,
+		]);
+
+		// As in hekafs(7): flock(1) exits at once, and the shell holds the lock.
+		const file = `${ROOT}/${directory}/script`;
+		await h1.shell(`touch ${file} && chmod 644 ${file}`);
+		const script = `exec 9<${file} && flock 9 && echo "held $$" && exec sleep 600`;
+		const holder = await h2.spawn([
+			'setpriv',
+			'--reuid=65534',
+			'--regid=65534',
+			'--clear-groups',
+			'sh',
+			'-c',
+			script,
+		]);
+		t.teardown(async () => holder[Symbol.asyncDispose]());
+		await holder.waitForOutput(/^held \d+$/m);
+		const pid = /^held (\d+)$/m.exec(holder.output())![1]!;
+		const waiter = await h1.spawn(['flock', file, 'true']);
+		t.teardown(async () => waiter[Symbol.asyncDispose]());
+		const expected = [
+			`${directory}/script h2 flock exclusive held sleep nobody`,
+			`${directory}/script h1 flock exclusive waiting flock root`,
+		];
+		await waitFor(async () => (await list(file)).join() === expected.join(), {what: expected.join(', ')});
+
+		cluster.daemon(h3).signal('SIGSTOP');
+		const partial = await h1.hfs(['locks', file]).finally(() => cluster.daemon(h3).signal('SIGCONT'));
+		t.is(partial.exitCode, 3);
+		t.regex(partial.stdout, new RegExp(`/script +h2 +flock +exclusive +held +${pid} +sleep +nobody$`, 'm'));
+		t.regex(partial.stderr, /^Could not list the locks on h3: .*did not respond/m);
+
+		holder.signal('SIGKILL');
+		t.is(await waiter.exited, 0);
+		await waitFor(async () => (await list(file)).length === 0, {what: 'released locks are not listed'});
+	},
+);

@@ -1,22 +1,24 @@
 /** The config servers' disks approach and enter the reserve (ADR-0089), and the tree exceeds the mirror's limit. */
-import {fetchStatus, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
+import {
+	fetchStatus,
+	ROOT,
+	runHfsConfig,
+	SENTINELS,
+	waitForSentinel,
+	waitForReason,
+} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
-import {type Host} from '../support/lab/lab-host.ts';
 import {freeDiskSpace, leaveFreeSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** h4 is a client, which learns of full disks only from the servers' reports. */
-const getCluster = sharedCluster(4, 3, {beforeStart: mountExt4Disk, env: {HEKAFS_MIRROR_LIMIT: '8'}});
+const getCluster = sharedCluster(4, 3, {beforeStart: mountExt4Disk});
+const withSmallMirror = sharedCluster(4, 3, {beforeStart: mountExt4Disk, env: {HEKAFS_MIRROR_LIMIT: '8'}});
 
-const readReason = async (host: Host): Promise<string> => host.readFile(`${SENTINELS}/reason`);
-const waitForReason = async (host: Host, pattern: RegExp): Promise<void> => {
-	await waitFor(async () => pattern.test(await readReason(host)), {what: `${host.name} reports ${pattern}`});
-};
-
-nativeTest(NEEDS, 'warns of a disk that is low on space, and stays healthy', async t => {
+soakTest(NEEDS, 'warns of a disk that is low on space, and stays healthy', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h3] = [cluster.host(1), cluster.host(3)];
 	await leaveFreeSpace(h3, 110);
@@ -37,13 +39,13 @@ nativeTest(NEEDS, 'accepts writes with one nearly full server, and only removals
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 	await h1.shell(`cd ${ROOT} && echo old >f && mkdir d && touch d/a d/b`);
 	await leaveFreeSpace(h3, 30);
-	await waitForReason(h4, /^disk-full\t.* h3 /);
+	await waitForReason([h4], /^disk-full\t.* h3 /);
 	await h4.shell(`test -e ${SENTINELS}/writable && echo kept >${ROOT}/f`);
 	t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/f'), 'kept\n', 'the full server remains a replica');
 
 	await leaveFreeSpace(h2, 30);
 	for (const host of [h1, h2, h4]) {
-		await waitForReason(host, /^no-space\t.*nearly full: h2 .*, h3 /);
+		await waitForReason([host], /^no-space\t.*nearly full: h2 .*, h3 /);
 		t.notRegex(await host.shell(`ls ${SENTINELS}`), /^(healthy|writable|degraded)$/m);
 		for (const line of ['echo new >f', 'echo new >>f', 'touch new', 'mkdir new']) {
 			const {stderr} = await host.exec(['sh', '-c', `cd ${ROOT} && ${line}`]);
@@ -61,31 +63,27 @@ nativeTest(NEEDS, 'accepts writes with one nearly full server, and only removals
 	await freeDiskSpace(h3);
 });
 
-nativeTest(
-	NEEDS,
-	'stops a bulk writer before it fills the disks, so that its file can be removed',
-	async t => {
-		const cluster = await getCluster(t);
-		const [servers, h4] = [cluster.lab.hosts.slice(0, 3), cluster.host(4)];
-		for (const host of servers) await leaveFreeSpace(host, 95);
-		const {stderr} = await h4.exec(['dd', 'if=/dev/zero', `of=${ROOT}/bulk`, 'bs=1M', 'count=200']);
-		t.log(stderr);
-		t.regex(stderr, /No space left on device/);
-		for (const host of servers) t.notRegex(cluster.readDaemonOutput(host), /stopping the brick/);
-		await h4.run(['rm', `${ROOT}/bulk`]);
-		await waitForSentinel(h4, 'writable', true);
-		for (const host of servers) await freeDiskSpace(host);
-	},
-);
+soakTest(NEEDS, 'stops a bulk writer before it fills the disks, so that its file can be removed', async t => {
+	const cluster = await withSmallMirror(t);
+	const [servers, h4] = [cluster.lab.hosts.slice(0, 3), cluster.host(4)];
+	for (const host of servers) await leaveFreeSpace(host, 95);
+	const {stderr} = await h4.exec(['dd', 'if=/dev/zero', `of=${ROOT}/bulk`, 'bs=1M', 'count=200']);
+	t.log(stderr);
+	t.regex(stderr, /No space left on device/);
+	for (const host of servers) t.notRegex(cluster.readDaemonOutput(host), /stopping the brick/);
+	await h4.run(['rm', `${ROOT}/bulk`]);
+	await waitForSentinel(h4, 'writable', true);
+	for (const host of servers) await freeDiskSpace(host);
+});
 
-nativeTest(NEEDS, 'names the files that exceed the mirror limit, but no secret path', async t => {
-	const cluster = await getCluster(t);
+soakTest(NEEDS, 'names the files that exceed the mirror limit, but no secret path', async t => {
+	const cluster = await withSmallMirror(t);
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];
 	await h1.shell(
 		`cd ${ROOT} && mkdir -m 700 private && truncate -s 7M private/secret && truncate -s 9M large`,
 	);
 	await waitForReason(
-		h4,
+		[h4],
 		/^mirror-incomplete\t.*largest: large \(9.0 MiB\), a file in a restricted directory \(7/m,
 	);
 	t.regex((await h4.hfs(['status'])).stdout, /private\/secret/);
@@ -97,15 +95,15 @@ nativeTest(NEEDS, 'names the files that exceed the mirror limit, but no secret p
 	await h1.run(['rm', '-r', `${ROOT}/private`]);
 });
 
-nativeTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
-	const cluster = await getCluster(t);
+soakTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
+	const cluster = await withSmallMirror(t);
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];
 	// The mirror's copy of an earlier test's file would otherwise be removed later, and make room for this one.
 	const listLarge = `ls ${ROOT} >/dev/null; find /var/lib/hekafs/copy -type f -size +1M; sync -f /var/lib/hekafs`;
 	await waitFor(async () => (await h4.shell(listLarge)) === '', {what: 'the mirror has no large file'});
 	await leaveFreeSpace(h4, 24);
 	await h1.run(['truncate', '-s', '4M', `${ROOT}/large`]);
-	await waitForReason(h4, /^mirror-incomplete\t.*ENOSPC/);
+	await waitForReason([h4], /^mirror-incomplete\t.*ENOSPC/);
 	await freeDiskSpace(h4);
 	await t.notThrowsAsync(waitForSentinel(h4, 'healthy', true));
 });

@@ -12,6 +12,10 @@ import {type ExecutionContext} from 'ava';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const threeServers = sharedCluster(3);
 
 const NEEDS = [...LAB, 'gluster'] as const;
 /** The mirror is checked at least once within this time. */
@@ -83,8 +87,7 @@ const restartAlone = async (
 /** Stops hekafsd while a new private mount, not yet in use, waits for quorum. No process or mount may remain. */
 const stopWhileMounting = async (t: ExecutionContext, cluster: Cluster, host: Host): Promise<void> => {
 	await waitFor(() => host.processes('--process-name fuse').length > 0, {what: 'a mount waits for a quorum'});
-	cluster.daemon(host).signal('SIGTERM');
-	await cluster.daemon(host).exited;
+	await stopHekafsd(cluster.daemon(host));
 	t.deepEqual(host.processes('-p /run/hekafs/'), []);
 	t.is(await host.shell('grep " /run/hekafs/" /proc/mounts || true'), '');
 };
@@ -108,7 +111,7 @@ nativeTest(
 	NEEDS,
 	'without quorum, reads come from the mirror and writes fail with EROFS until a second server returns',
 	async t => {
-		await using cluster = await Cluster.startServing(3);
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`cd ${ROOT}; mkdir d; echo x >d/f; ln -s d/f link; ln d/f hard; echo one >secret; chmod 600 secret; echo line >log
 		setfattr -n user.k -v v d/f; chown 5:6 d/f; chmod 640 d/f; python3 -c "import os; os.utime('d/f',ns=(1234567890123456789,)*2)"

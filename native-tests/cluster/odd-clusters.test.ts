@@ -12,12 +12,12 @@ import {
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {probePeers} from '../support/lab/lab.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'refuses to bootstrap while a peer is unreachable; two filesystems among members close every gate',
 	async t => {
@@ -63,7 +63,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a used one', async t => {
+soakTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a used one', async t => {
 	await using cluster = await Cluster.up(3, {
 		glusterd: false,
 		beforeStart: async host => {
@@ -106,11 +106,10 @@ nativeTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a 
 	t.is(await used.shell('cat /var/lib/hekafs/retired/*/one'), 'of h3\n');
 });
 
-nativeTest(NEEDS, 'reports a missing program together with its package', async t => {
+soakTest(NEEDS, 'reports a missing program together with its package', async t => {
 	await using cluster = await Cluster.up(1);
 	const h1 = cluster.host(1);
-	cluster.daemon(h1).signal('SIGTERM');
-	await cluster.daemon(h1).exited;
+	await stopHekafsd(cluster.daemon(h1));
 	// Hides only glusterfsd, with an overlayfs whiteout.
 	await h1.shell(
 		'mkdir -p /run/o && mount -t tmpfs none /run/o && mkdir /run/o/u /run/o/w && mknod /run/o/u/glusterfsd c 0 0 && mount -t overlay -o lowerdir=/usr/sbin,upperdir=/run/o/u,workdir=/run/o/w overlay /usr/sbin',

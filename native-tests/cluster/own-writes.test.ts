@@ -11,7 +11,7 @@ import {
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -43,7 +43,7 @@ const waitForMirrorReads = async (host: Host): Promise<void> => {
 	});
 };
 
-nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads without quorum', async t => {
+soakTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads without quorum', async t => {
 	await using cluster = await Cluster.startServing(3);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const crash = (host: Host): void => {
@@ -133,7 +133,7 @@ nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads w
 	t.true(lagMs <= LAG_MAX_MS + 20 * writeMs, `read ${read}, acknowledged ${acks.at(-1)}; ${writeMs} ms each`);
 });
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'a commit that the mirror could not store is refused without quorum',
 	async t => {

@@ -1,23 +1,22 @@
 /** Replacing each hekafsd of a cluster, by a reload or after a crash, is invisible to clients. */
-import {runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {runHfsConfig, ROOT, waitForSentinel, Cluster} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {KILL_TOLERANT_ENV} from '../support/clients/python.ts';
 import {checkClientsSurvive, killAndRestart} from '../support/cluster/replacing.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const ROUNDS = bySize({small: 1, full: 30});
-const oneServer = sharedCluster(3, 1, {env: {HEKAFS_PAUSE_DIR: '/run/pause'}});
-const threeNodes = bySize({small: oneServer, full: sharedCluster(3)});
+const threeServers = sharedCluster(3);
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'open files and locks survive a rolling reload of hekafsd',
 	async t =>
-		checkClientsSurvive(t, await threeNodes(t), ROUNDS, async host => {
+		checkClientsSurvive(t, await threeServers(t), ROUNDS, async host => {
 			await runHfsConfig(host, 'reload');
 			await waitForSentinel(host, 'healthy', true);
 		}),
@@ -27,7 +26,7 @@ nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'open files and locks survive a rolling kill -9 of hekafsd',
 	async t => {
-		const cluster = await threeNodes(t);
+		const cluster = await threeServers(t);
 		const replace = async (host: Host): Promise<void> => {
 			await killAndRestart(cluster, host);
 			await waitForSentinel(host, 'healthy', true);
@@ -36,32 +35,31 @@ nativeTest(
 	},
 );
 
-// Last, because it changes the server set of the shared cluster.
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'open files and locks survive kill -9 of hekafsd during a server set change',
 	async t => {
-		const cluster = await oneServer(t);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await using cluster = await Cluster.startServing(4, 2);
+		const [h1, h3, h4] = [cluster.host(1), cluster.host(3), cluster.host(4)];
 		await h1.shell(`mkdir ${ROOT}/d; echo one >${ROOT}/d/f`);
-		const holder = await h3.spawn(['python3', locksPath, 'hold', `${ROOT}/d`]);
+		const holder = await h4.spawn(['python3', locksPath, 'hold', `${ROOT}/d`]);
 		await holder.waitForOutput(/^held$/m);
 		const contender = await h1.spawn(['python3', locksPath, 'rival', `${ROOT}/d`]);
 		await contender.waitForOutput(/^tries$/m);
 		const script = `cd ${ROOT}/d; exec 6<f 7>>f; echo open; until test -e /run/go; do sleep 0.1; done; echo two >&7; cat <&6`;
-		const user = await h3.spawn(['sh', '-c', script]);
+		const user = await h4.spawn(['sh', '-c', script]);
 		await user.waitForOutput(/^open$/m);
 		// At this point the bricks export the new server set's name, so the old mount cannot be opened.
-		await h2.shell('mkdir /run/pause; echo before:mountMaintenance >/run/pause/at');
-		const served = runHfsConfig(h2, 'serve');
-		await waitFor(async () => h2.exists('/run/pause/paused'), {what: 'the change is paused'});
-		await killAndRestart(cluster, h3);
-		await h2.run(['rm', '/run/pause/paused']);
+		await h3.shell('mkdir /run/pause; echo before:mountMaintenance >/run/pause/at');
+		const served = runHfsConfig(h3, 'serve');
+		await waitFor(async () => h3.exists('/run/pause/paused'), {what: 'the change is paused'});
+		await killAndRestart(cluster, h4);
+		await h3.run(['rm', '/run/pause/paused']);
 		await served;
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
-		await h3.run(['touch', '/run/go']);
+		await h4.run(['touch', '/run/go']);
 		await user.exited;
-		const log = cluster.daemon(h3).output();
+		const log = cluster.daemon(h4).output();
 		t.regex(log, /cannot reuse the private mount of the previous hekafsd/);
 		t.notRegex(log, /gate refusing[^]*hekafsd: mounted /, 'health checks were answered before any decision');
 		t.notRegex(log, /lost a lock on \S+:/);

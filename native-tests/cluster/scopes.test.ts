@@ -5,7 +5,7 @@ import {ROOT, waitForSentinel, fetchStatus} from '../support/cluster/cluster.ts'
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -110,7 +110,7 @@ nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on br
 	await cluster.lab.healNet();
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the mirror serves while a server is down, and that server has the changes on its return',
 	async t => {

@@ -1,13 +1,26 @@
 /** A single config server, as set up by hekafs-up: no other brick can serve clients when its brick dies. */
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {type Host} from '../support/lab/lab-host.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const ROUNDS = 3;
 
+/** A mount namespace inherits the mounts of a hekafsd in its parent, which a new /run then covers. */
+const hideMount = async (host: Host): Promise<void> => {
+	await host.shell(
+		'mkdir -p "$1" && mount -t tmpfs covered "$1" && mount -t tmpfs -o mode=755 over /run/hekafs',
+		['/run/hekafs/gen/2'],
+	);
+};
+
 nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed', async t => {
-	await using cluster = await Cluster.startServing(1);
+	await using cluster = await Cluster.startServing(1, 1, {beforeStart: hideMount});
 	const host = cluster.host(1);
+	const last = await host.hfs(['retire']);
+	t.regex(last.stderr, /last config server/);
+	t.deepEqual([last.exitCode, (await host.hfs(['retire', 'nobody-of-that-name'])).exitCode], [6, 2]);
 	for (let round = 1; round <= ROUNDS; round++) {
 		await waitForSentinel(host, 'healthy', true);
 		const [brick] = host.processes('--process-name brick');
@@ -23,8 +36,7 @@ nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed
 
 	const listSockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
 	t.regex(await listSockets(), /^changelog-\w+\.sock\n$/);
-	cluster.daemon(host).signal('SIGTERM');
-	await cluster.daemon(host).exited;
+	await stopHekafsd(cluster.daemon(host));
 	t.is(await listSockets(), '', 'the brick leaves nothing behind');
 
 	// Other nodes know the brick by the port with which it joined.

@@ -3,22 +3,24 @@ import {
 	Cluster,
 	runHfsConfig,
 	ROOT,
-	SENTINELS,
 	waitForCompleteMirror,
 	waitForSentinel,
+	waitForReason,
 } from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {DEFAULT_TIMING} from '../support/size.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 nativeTest(
 	[...LAB, 'gluster'],
 	'three nodes bootstrap, join, write, lock, back up, undo, lose a server, lose quorum and recover',
 	async t => {
-		await using cluster = await Cluster.up(3, {env: DEFAULT_TIMING});
+		await using cluster = await Cluster.up(3, {isAsShipped: true});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const file = `${ROOT}/greeting`;
 
+		await waitForReason([h1], /^no-filesystem\t/m);
+		t.regex((await h1.exec(['ls', ROOT])).stderr, /not connected/, 'the tree never appears to be empty');
+		t.regex((await h1.exec(['touch', file])).stderr, /not connected/);
+		t.is((await h1.hfs(['status'])).exitCode, 4);
 		await cluster.bootstrap();
 		await runHfsConfig(h2, 'serve');
 		await runHfsConfig(h3, 'serve');
@@ -45,19 +47,11 @@ nativeTest(
 		await waitForCompleteMirror(h1);
 
 		await h2.powerOff();
-		await waitFor(async () => /^no-quorum\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
-			what: 'the reason is the loss of quorum',
-		});
+		await waitForReason([h1], /^no-quorum\t/m);
 		t.regex((await h1.exec(['sh', '-c', `echo refused >${file}`])).stderr, /Read-only file system/);
 		t.is(await h1.readFile(file), 'two servers\n', 'reads continue without quorum');
 
-		await Promise.all(
-			[h2, h3].map(async host => {
-				await host.powerOn();
-				await host.startGlusterd();
-				await cluster.start(host);
-			}),
-		);
+		await cluster.boot(h2, h3);
 		await cluster.waitUntilHealed();
 		t.is(await h3.readFile(file), 'two servers\n');
 		await h3.run(['touch', `${ROOT}/recovered`]);

@@ -3,10 +3,13 @@
  */
 import type {Page} from 'playwright-core';
 import {Chromium} from '../support/clients/chromium.ts';
-import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
-import {hfsConfigPath} from '../support/programs.ts';
+import {ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
+import {MANUAL_MOUNT, mountManually} from '../support/cluster/manual-mount.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const oneServer = sharedCluster(1);
 
 const NEEDS = [...LAB, 'gluster', 'chromium'] as const;
 
@@ -38,7 +41,7 @@ nativeTest(
 	NEEDS,
 	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external',
 	async t => {
-		await using cluster = await Cluster.startServing(1);
+		const cluster = await oneServer(t);
 		const h1 = cluster.host(1);
 		await using browser = await Chromium.start(h1.namespaces.enterNetwork);
 		const url = `http://${h1.address}:8080/`;
@@ -66,15 +69,9 @@ nativeTest(
 		t.regex(await h1.run(['node', '-e', requestScript]), /secret-name/);
 
 		// Removes a marker through a manual mount, then restores it.
-		await h1.shell(
-			'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
-			[hfsConfigPath],
-		);
-		await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
-			what: 'the printed volfile mounts the filesystem',
-		});
+		await mountManually(t, h1);
 		const {uuid} = (await fetchStatus(h1)).node;
-		await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
+		await h1.shell(`mv ${MANUAL_MOUNT}/.hekafs/markers/${uuid} /run/marker`);
 		await waitForSentinel(h1, 'writable', false);
 		let before = performance.now();
 		await waitForText(page, '#health', 'refusing writes');
@@ -82,7 +79,7 @@ nativeTest(
 		await waitForText(page, '#reasons', /marker-missing/);
 		t.regex(await page.locator('#nodes tbody').innerText(), /marker missing/);
 		t.is(await page.title(), 'h1: refusing writes · HekaFS');
-		await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
+		await h1.shell(`cat /run/marker > ${MANUAL_MOUNT}/.hekafs/markers/${uuid}`);
 		await waitForSentinel(h1, 'healthy', true);
 		before = performance.now();
 		await waitForText(page, '#health', 'healthy');

@@ -3,7 +3,7 @@ import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {shiftClock} from '../support/faults/shift-clock.ts';
 import {bySize} from '../support/size.ts';
 import {CHANGE_RANDOMLY, LIST_TREE} from '../support/clients/tree-listing.ts';
@@ -107,7 +107,7 @@ const setClock = async (host: Host, shiftMs: number): Promise<unknown> =>
 const listTimes = async (host: Host, path: string): Promise<string[]> =>
 	(await runHfsConfig(host, 'history', path, '--json')).match(/(?<="time":")[^"]+/g) ?? [];
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'wrong clocks on one server or on all change no recorded time and no random state',
 	async t => {
@@ -169,7 +169,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'reports the changes that a crashed node has not recorded, and recovers', async t => {
+soakTest(NEEDS, 'reports the changes that a crashed node has not recorded, and recovers', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	const [server, client] = [cluster.host(1), cluster.host(2)];
 	await sh(client, 'echo 1 >"$1"/masked');

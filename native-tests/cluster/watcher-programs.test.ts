@@ -7,7 +7,7 @@ import {existsSync} from 'node:fs';
 import {join} from 'node:path';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
@@ -53,7 +53,7 @@ const normalizeEvents = (events: readonly string[], directory: string): readonly
 /** The only events that the documentation allows to be missing or extra. */
 const MAY_DIFFER = /^(MODIFY|ATTRIB|CLOSE_WRITE|DELETE_SELF|MOVE_SELF|IGNORED)\b|TEMPORARY$/;
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify', 'rsync'],
 	'common commands raise the same events on other nodes as on a local filesystem',
 	async t => {
@@ -123,7 +123,7 @@ const REACTIONS = {
 	replaced: `sed -i 's/.*/\\U&/' ${D}/a`,
 };
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for the final state after storms, write-back loops, a crash and a partition',
 	async t => {

@@ -1,8 +1,8 @@
 /** inotify and fanotify watchers get events for other nodes' changes once the new content is readable (ADR-0078). */
 import {fileURLToPath} from 'node:url';
-import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, InotifyEvents} from '../support/clients/inotify-events.ts';
@@ -10,6 +10,7 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const FANOTIFY = fileURLToPath(new URL('../../../native-tests/support/clients/fanotify.py', import.meta.url));
 const D = `${ROOT}/d`;
+const threeServers = sharedCluster(3);
 const serverAndClient = sharedCluster(2, 1);
 const CHANGES = bySize({small: 6, full: 24});
 /** Prints a file's content on each write event. */
@@ -18,11 +19,25 @@ const READER_SCRIPT = `inotifywait -m -q -e close_write,moved_to --format %f ${D
 const isReplayRunning = async (host: Host): Promise<boolean> =>
 	(await host.exec(['pgrep', '-x', 'hekafsd-inotify'])).exitCode === 0;
 
+nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point (I4)', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await using opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
+	await opens.waitForOutput(/watching/);
+	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/file`, host.name);
+	for (const command of ['verify', 'heal', 'history file', 'backup /srv/opens.tar', 'locks', 'remount'])
+		await runHfsConfig(h1, ...command.split(' '));
+	// Events arrive in order, and this one shows that they carry the PID.
+	const pid = (await h1.shell(`: >${ROOT}/last; echo $$`)).trim();
+	await opens.waitForOutput(new RegExp(`^${pid} ${ROOT}/last$`, 'm'));
+	t.notRegex(opens.output(), new RegExp(`^${cluster.daemon(h1).pid} `, 'm'));
+});
+
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for remote changes once the content is readable',
 	async t => {
-		await using cluster = await Cluster.startServing(3, bySize({small: 1, full: 2}));
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${D}; echo 0 >${D}/a; echo old >${D}/b`);
 		await waitFor(async () => h2.exists(`${D}/b`), {what: 'the files are seen'});
@@ -100,21 +115,7 @@ nativeTest(
 	},
 );
 
-nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point (I4)', async t => {
-	const cluster = await serverAndClient(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await using opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
-	await opens.waitForOutput(/watching/);
-	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/file`, host.name);
-	for (const command of ['verify', 'heal', 'history file', 'backup /srv/b.tar', 'locks', 'remount'])
-		await runHfsConfig(h1, ...command.split(' '));
-	// Events arrive in order, and this one shows that they carry the PID.
-	const pid = (await h1.shell(`: >${ROOT}/last; echo $$`)).trim();
-	await opens.waitForOutput(new RegExp(`^${pid} ${ROOT}/last$`, 'm'));
-	t.notRegex(opens.output(), new RegExp(`^${cluster.daemon(h1).pid} `, 'm'));
-});
-
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events from a directory that another node has renamed',
 	async t => {

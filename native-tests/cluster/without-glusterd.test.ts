@@ -9,12 +9,12 @@ import {
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
 import {countConnectedPeers, Lab, probePeers} from '../support/lab/lab.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the filesystem works without glusterd, and a restarted hekafsd still finds its servers',
 	async t => {
@@ -41,7 +41,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, "a hekafsd started before glusterd's first run switches to glusterd's UUID", async t => {
+soakTest(NEEDS, "a hekafsd started before glusterd's first run switches to glusterd's UUID", async t => {
 	await using lab = await Lab.up(2);
 	const [h1, h2] = [lab.host(1), lab.host(2)];
 	// On h1, glusterd runs but has no UUID yet. On h2, it does not run.

@@ -1,13 +1,13 @@
 /** Checks that the benchmark runs and prints its table. The measured values are ignored. */
 import {fileURLToPath} from 'node:url';
 import {run} from '../support/child.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../bench/run.js', import.meta.url));
 
 // etcd is omitted, because installing its package starts a service.
-nativeTest([...LAB, 'gluster', 'rsync'], 'the benchmark compares this build with a bare mount', async t => {
+soakTest([...LAB, 'gluster', 'rsync'], 'the benchmark compares this build with a bare mount', async t => {
 	const selection = bySize({
 		small: ['--columns=this,bare', '--only=quiet,create'],
 		full: ['--columns=this,baseline,bare'],

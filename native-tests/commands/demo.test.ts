@@ -8,7 +8,7 @@ import {checkCommands} from '../support/documents/run-documented.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
 import {asNobody, repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const HEKAFS_UP = join(repositoryPath, 'hekafs-up');
@@ -128,7 +128,7 @@ nativeTest(NEEDS, 'the tutorial works on the demo, which is independent of an in
 	t.is(await listResources(machine), resources);
 });
 
-nativeTest(NEEDS, 'an interrupted or killed demo leaves nothing behind', async t => {
+soakTest(NEEDS, 'an interrupted or killed demo leaves nothing behind', async t => {
 	await using lab = await Lab.up(1, {prepare, glusterd: true});
 	const machine = lab.host(1);
 	const resources = await listResources(machine);

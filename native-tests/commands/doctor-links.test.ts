@@ -2,7 +2,7 @@
 import {waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
@@ -27,7 +27,7 @@ const withDropRule = async (host: Host, match: string, action: () => Promise<voi
 	await nft('delete table inet fault');
 };
 
-nativeTest(NEEDS, 'names two servers that cannot reach each other, and calls neither down', async t => {
+soakTest(NEEDS, 'names two servers that cannot reach each other, and calls neither down', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await withDropRule(h1, `ip saddr ${h2.address}`, async () => {
@@ -38,7 +38,7 @@ nativeTest(NEEDS, 'names two servers that cannot reach each other, and calls nei
 	});
 });
 
-nativeTest(NEEDS, 'names a server whose interface has another MTU', async t => {
+soakTest(NEEDS, 'names a server whose interface has another MTU', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h3] = [cluster.host(1), cluster.host(3)];
 	await h3.run(['ip', 'link', 'set', 'eth0', 'mtu', '1200']);
@@ -48,14 +48,14 @@ nativeTest(NEEDS, 'names a server whose interface has another MTU', async t => {
 	t.regex(onH3, /^mtu-mismatch: this node's link .* 1200 here, .* 1500$/);
 });
 
-nativeTest(NEEDS, 'names a path that drops large packets', async t => {
+soakTest(NEEDS, 'names a path that drops large packets', async t => {
 	const cluster = await getCluster(t);
 	await withDropRule(cluster.host(3), 'meta length gt 1200', async () => {
 		t.regex(await listFindings(cluster.host(1)), /^mtu-mismatch: the path to h3 drops large packets: .*$/);
 	});
 });
 
-nativeTest(NEEDS, 'names a link that loses packets', async t => {
+soakTest(NEEDS, 'names a link that loses packets', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h3] = [cluster.host(1), cluster.host(3)];
 	// At this rate, fewer than 4 of 40 attempts are lost in one of 200,000 runs.

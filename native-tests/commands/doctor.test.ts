@@ -2,37 +2,25 @@
 import {type ExecutionContext} from 'ava';
 import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {hekafsdPath, hfsConfigPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {ADMIN_ENV, createAdmin} from '../support/cluster/admin.ts';
+import {type DiagnosisJson} from '../../src/cli/inspect/doctor.ts';
+import {type Finding} from '../../src/cli/doctor/finding.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
 /** Holds wrappers for both programs. It comes first in PATH, like a directory of locally installed programs. */
 const BIN = '/srv/bin';
-const PATH = [BIN, process.env['PATH']].join(':');
+const {PATH} = ADMIN_ENV;
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
-interface Finding {
-	readonly code: string;
-	readonly subject: string;
-	readonly text: string;
-	readonly why: string;
-	readonly remedy: {readonly on: string | null; readonly command: string | null; readonly text: string};
-}
-interface Diagnosis {
-	readonly result: string;
-	readonly checks: ReadonlyArray<{readonly name: string; readonly result: string}>;
-	readonly findings: readonly Finding[];
-	readonly unchecked: ReadonlyArray<{readonly check: string; readonly text: string}>;
-}
-
-const diagnose = async (host: Host): Promise<Diagnosis & {readonly exitCode: number | null}> => {
+const diagnose = async (host: Host): Promise<DiagnosisJson & {readonly exitCode: number | null}> => {
 	const {exitCode, stdout, stderr} = await host.exec(['hfs_config', 'doctor', '--json'], {
 		timeoutMs: 150_000,
 		env: {PATH},
 	});
 	if (stdout === '') throw new Error(`no diagnosis: ${stderr}`);
-	return {...(JSON.parse(stdout) as Diagnosis), exitCode};
+	return {...(JSON.parse(stdout) as DiagnosisJson), exitCode};
 };
 
 /** Waits until the previous faults have no effects left and the doctor has no findings on any node. */
@@ -49,21 +37,6 @@ const waitForNoFindings = async (cluster: Cluster): Promise<void> => {
 	).catch((error: unknown) => {
 		throw new Error(JSON.stringify(last, null, 1), {cause: error});
 	});
-};
-
-const startClusterWithCommands = async (): Promise<Cluster> => {
-	const cluster = await Cluster.startServing(3, 2, {env: {PATH}});
-	for (const host of cluster.lab.hosts) {
-		// Hosts inherit the machine's mounts, which may include dead overlays of other tests.
-		await host.shell(
-			"sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \\([^ ]*\\) .* - fuse\\.hekafs .*/\\1/p' /proc/self/mountinfo | grep -v '^/etc/hekafs$' | while read -r mount; do umount -l \"$mount\"; done",
-		);
-		await host.shell(
-			`mkdir -p ${BIN}; for p in "hekafsd $1" "hfs_config $2"; do set -- $p; printf '#!/bin/sh\\nexec node %s "$@"\\n' "$2" > ${BIN}/$1; chmod +x ${BIN}/$1; done`,
-			[hekafsdPath, hfsConfigPath],
-		);
-	}
-	return cluster;
 };
 
 /** Runs a finding's remedy command in a shell on the node that it names. */
@@ -134,8 +107,9 @@ nft add rule inet filter input iifname eth0 tcp dport 24100 drop`;
 const REJECT_HTTP_SCRIPT = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
 nft add rule inet filter input iifname eth0 tcp dport 8080 reject with tcp reset`;
 
-nativeTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', async t => {
-	await using cluster = await startClusterWithCommands();
+soakTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', async t => {
+	await using cluster = await Cluster.startServing(3, 2, {env: {PATH}});
+	for (const host of cluster.lab.hosts) await createAdmin(host);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const uuid2 = (await fetchStatus(h2)).node.uuid;
 	await waitForNoFindings(cluster);

@@ -4,7 +4,7 @@ import {readFilesystemType} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
 import {asNobody, repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/lab/run-command.ts';
 
 const command = join(repositoryPath, 'hekafs-up');
@@ -112,7 +112,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
 	'two instances run side by side, and --down stops only its own instance and not a preexisting glusterd',
 	async t => {
@@ -150,7 +150,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
 	'more machines join with the printed commands, whether probed before or after hekafs-up',
 	async t => {

@@ -7,13 +7,13 @@ import path from 'node:path';
 import {Lab} from '../support/lab/lab.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
 
 /** npm takes several seconds even on an idle machine. */
 const LIMIT = {timeoutMs: 120_000};
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'the npm package installs offline, and its units and mount helpers work',
 	async t => {

@@ -6,6 +6,7 @@ import {buildPackage, scriptPath} from '../support/debian-package.ts';
 import {extractOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
 import {nativeTest, LAB, soakTest} from '../support/requirements.ts';
 import {runCommand} from '../support/lab/run-command.ts';
+import {HAS_SOAK_TESTS} from '../support/size.ts';
 
 const LINTIAN_LIMIT_MS = 240_000;
 const SMOKE_LIMIT_MS = 480_000;
@@ -29,10 +30,10 @@ soakTest(['debhelper', 'lintian'], 'the package passes lintian', async t => {
 
 nativeTest(
 	[...LAB, 'fuse', 'gluster', 'debhelper', 'systemd'],
-	'the package supports bootstrap, upgrade, removal and reinstallation, with and without systemd',
+	'the package supports bootstrap, upgrade, removal and reinstallation',
 	async t => {
 		const deb = await getPackage();
-		for (const options of [[], ['--systemd']]) {
+		for (const options of HAS_SOAK_TESTS ? [[], ['--systemd']] : [['--systemd']]) {
 			const smoke = await runCommand([], [scriptPath('smoke-package.sh'), ...options, deb], {
 				timeoutMs: SMOKE_LIMIT_MS,
 			});

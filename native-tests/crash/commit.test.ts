@@ -1,7 +1,6 @@
 /** Interrupts `hfs_config apply` between its steps. The other nodes must complete or discard the change. */
 import {COMMIT_STEPS} from '../../src/system/util/pause-point.ts';
 import {waitForSentinel, runHfsConfig, fetchStatus} from '../support/cluster/cluster.ts';
-import {bootTogether} from '../support/cluster/recovery.ts';
 import {
 	listRelease,
 	findCommitId,
@@ -9,7 +8,6 @@ import {
 	pauseCommit,
 	APPLY_RELEASE,
 	writeRelease,
-	PAUSABLE,
 } from '../support/cluster/releases.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
@@ -33,7 +31,7 @@ const SMALL: Record<CommitFault, typeof STEPS> = {
 	'power cut of all servers': ['removed'],
 };
 
-const useCluster = sharedCluster(3, 3, PAUSABLE);
+const useCluster = sharedCluster(3);
 let release = 0;
 
 for (const fault of Object.keys(SMALL) as CommitFault[])
@@ -62,7 +60,7 @@ for (const fault of Object.keys(SMALL) as CommitFault[])
 					t.like(await resume(), {exitCode: 0});
 				} else {
 					await Promise.all([h1, h2, h3].map(async host => host.powerOff()));
-					await bootTogether(cluster, [h2, h3]);
+					await cluster.boot(h2, h3);
 				}
 				const isCommitted =
 					fault === 'power cut of another server' || STEPS.indexOf(step) >= COMMIT_STEPS.undecided.length;
@@ -86,11 +84,7 @@ for (const fault of Object.keys(SMALL) as CommitFault[])
 					await resume();
 					await waitForSentinel(h1, 'healthy', true);
 				} else if (fault === 'kill') await cluster.start(h1);
-				else
-					await bootTogether(
-						cluster,
-						[h1, h3].filter(host => !host.isOn()),
-					);
+				else await cluster.boot(...[h1, h3].filter(host => !host.isOn()));
 				if (!isCommitted) t.not((await ended).exitCode, 0);
 				await cluster.waitUntilHealed();
 				for (const host of [h1, h2, h3]) t.is(await listRelease(host), expected, host.name);

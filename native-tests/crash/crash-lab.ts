@@ -9,6 +9,7 @@ import {
 	SENTINELS,
 	waitForSentinel,
 	type Status,
+	PAUSE_DIRECTORY,
 } from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
@@ -16,8 +17,6 @@ import {createFillerFiles} from '../support/cluster/seeding.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type ChangeName} from './cases.ts';
 
-/** The pause point directory (HEKAFS_PAUSE_DIR) on each host. */
-export const PAUSE_DIRECTORY = '/run/pause';
 /** Number of log lines shown per host when a case fails. */
 const LOGGED_LINES = 80;
 
@@ -59,10 +58,7 @@ export class CrashLab implements AsyncDisposable {
 
 	/** Starts the lab with two servers. `files` is the number of files that each new filesystem gets besides the initial ones. */
 	static async up(files = 0): Promise<CrashLab> {
-		const lab = new CrashLab(
-			await Cluster.startServing(3, 2, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}),
-			files,
-		);
+		const lab = new CrashLab(await Cluster.startServing(3, 2), files);
 		for (const host of lab.hosts) await host.run(['mkdir', '-p', PAUSE_DIRECTORY]);
 		if (files > 0) await createFillerFiles(lab.host(1), files);
 		return lab;

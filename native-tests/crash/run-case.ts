@@ -3,14 +3,21 @@
  * outcome.
  */
 import {existsSync} from 'node:fs';
-import {listBrickContent, runHfsConfig, joinAll, ROOT, type Status} from '../support/cluster/cluster.ts';
+import {
+	listBrickContent,
+	runHfsConfig,
+	joinAll,
+	ROOT,
+	type Status,
+	PAUSE_DIRECTORY,
+} from '../support/cluster/cluster.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {crashWriterPath} from '../support/programs.ts';
 import {type CommandResult} from '../support/lab/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type Fault} from './cases.ts';
-import {findCommonSet, type CrashLab, readFileLines, PAUSE_DIRECTORY} from './crash-lab.ts';
+import {findCommonSet, type CrashLab, readFileLines} from './crash-lab.ts';
 import {findLedgerViolations, readLedger} from './ledger.ts';
 import {PLANS} from './plans.ts';
 

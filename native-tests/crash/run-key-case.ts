@@ -1,10 +1,10 @@
 /** One crash during a join, a removal or a key rotation: pauses the command, injects the fault, runs the command again, and checks the result. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {runHfsConfig, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
+import {runHfsConfig, ROOT, fetchStatus, PAUSE_DIRECTORY} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type KeyChange} from './cases.ts';
-import {type CrashLab, readHostCredentials, PAUSE_DIRECTORY} from './crash-lab.ts';
+import {type CrashLab, readHostCredentials} from './crash-lab.ts';
 import {
 	checkBricks,
 	checkWriters,

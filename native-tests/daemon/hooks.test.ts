@@ -1,7 +1,8 @@
 /** Hooks over a local directory: triggers, batching, input and environment, and the handling of failures. */
+import {randomUUID} from 'node:crypto';
 import {existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
+
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
@@ -63,6 +64,18 @@ class HookFixture {
 		return Math.round(performance.now() - startMs);
 	}
 
+	/**
+	 * Changes the file of a second hook, which has a longer delay, and waits for its run. All hooks get the same scans, so
+	 * each run that earlier changes call for has begun by then.
+	 */
+	async waitForMarker(): Promise<void> {
+		const [marker, text] = [this.file('marker'), randomUUID()];
+		const hook = `#!/bin/sh\n# hekafs-paths: marker\n# hekafs-delay: 1.5\ncp "$HEKAFS_ROOT"/marker ${marker}\n`;
+		if (!existsSync(marker)) this.folder.file('hooks.d/marker', hook, 0o755);
+		await this.shell(`printf ${text} >marker`);
+		await waitFor(() => readFileSync(marker, 'utf8') === text, {what: 'the marker hook has run'});
+	}
+
 	async status(): Promise<HookStatus> {
 		const {stdout} = await this.daemon.hfs('plugins', '--json');
 		return (JSON.parse(stdout) as {hooks: HookStatus[]}).hooks[0]!;
@@ -94,9 +107,6 @@ const findProcesses = (text: string): string[] =>
 		}
 	});
 
-/** Longer than all delays after which the hook could still run: its own delay, scans and the journal. */
-const QUIET_PERIOD_MS = 4000;
-
 nativeTest(
 	NEEDS,
 	'every kind of change to a matching file runs the hook, with the paths and a clean environment',
@@ -107,7 +117,7 @@ nativeTest(
 			`{ id -u; pwd; env; cat "$HEKAFS_ROOT"/haproxy/a.cfg; } > ${fixture.file('saw')} 2>&1\necho well; exit 0`,
 		);
 		const running = await daemon.start(fixture.folder.flags);
-		await delay(QUIET_PERIOD_MS);
+		await fixture.waitForMarker();
 		t.deepEqual(fixture.runs(), [], 'no run without a matching file');
 		const changes: readonly (readonly [string, string])[] = [
 			['echo one > haproxy/a.cfg', 'haproxy/a.cfg'],
@@ -137,7 +147,7 @@ nativeTest(
 		await fixture.shell(
 			'echo > haproxy/a.txt; echo > a.cfg; mkdir -p x/haproxy; echo > x/haproxy/a.cfg; cat haproxy/a.cfg',
 		);
-		await delay(QUIET_PERIOD_MS);
+		await fixture.waitForMarker();
 		t.is(fixture.runs().length, changes.length);
 		t.like(await fixture.status(), {
 			state: 'ready',
@@ -173,7 +183,7 @@ nativeTest(
 		const changedMs = performance.now() - before;
 		t.log(`changed within ${Math.round(changedMs)} ms`);
 		await waitFor(() => fixture.runs().join().includes('/100.cfg'), {what: 'a run has the last change'});
-		await delay(QUIET_PERIOD_MS);
+		await fixture.waitForMarker();
 		t.log(`runs: ${fixture.runs().length}`);
 		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
 		t.true(fixture.runs().length <= 2 + Math.ceil(changedMs / 1000));
@@ -196,12 +206,12 @@ nativeTest(NEEDS, 'changes during a run cause exactly one further run, after it 
 	await fixture.shell('echo 1 > haproxy/a.cfg');
 	await fixture.waitForRuns(1);
 	await fixture.shell('for i in 1 2 3 4 5; do echo $i > haproxy/b.cfg; sleep 0.3; done');
-	await delay(QUIET_PERIOD_MS);
+	await fixture.waitForMarker();
 	t.is((await fixture.status()).state, 'running');
 	t.is(fixture.runs().length, 1);
 	writeFileSync(go, '');
 	await fixture.waitForRuns(2);
-	await delay(QUIET_PERIOD_MS);
+	await fixture.waitForMarker();
 	t.deepEqual(fixture.runs(), ['haproxy/a.cfg', 'haproxy/b.cfg']);
 	t.false(existsSync(fixture.file('twice')));
 });
@@ -253,6 +263,7 @@ nativeTest(
 		await fixture.shell('echo 1 > haproxy/a.cfg');
 		await fixture.waitForStatus('the hook is being retried', ({state}) => state === 'retrying');
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
+		await waitForLog(running, 'hook haproxy will not be retried');
 		const status = await fixture.waitForStatus('the retries are exhausted', ({state}) => state === 'failing');
 		t.like(status, {succeeded: 0, failed: 4, last: {exitCode: 3}});
 		t.is(status.lastError!.message, 'exited with code 3 the port is taken');
@@ -266,8 +277,8 @@ nativeTest(
 			shown.stdout,
 			/haproxy +failing +0 +4 .*\nhaproxy failed at \S+: exited with code 3 the port is taken\n/,
 		);
-		t.regex(running.output(), /hook haproxy will not be retried/);
-		await delay(QUIET_PERIOD_MS);
+
+		await fixture.waitForMarker();
 		t.is(fixture.runs().length, 4);
 		// The first read of this sentinel on an idle node can be stale.
 		await waitFor(
@@ -303,7 +314,7 @@ nativeTest(
 		t.deepEqual(fixture.runs(), ['haproxy/old.cfg']);
 		await daemon.stop();
 		running = await daemon.start(fixture.folder.flags);
-		await delay(QUIET_PERIOD_MS);
+		await fixture.waitForMarker();
 		t.is(fixture.runs().length, 1, 'nothing was missed');
 		await daemon.stop();
 		writeFileSync(path.join(daemon.backing, 'haproxy/below.cfg'), '1\n');
@@ -337,7 +348,7 @@ nativeTest(
 		rmSync(fixture.file('wait'));
 		await daemon.start(fixture.folder.flags);
 		await fixture.waitForStatus('the interrupted run is repeated', ({succeeded}) => succeeded === 1);
-		await delay(QUIET_PERIOD_MS);
+		await fixture.waitForMarker();
 		t.deepEqual(fixture.runs().slice(3), ['haproxy/killed.cfg', 'haproxy/killed.cfg']);
 	},
 );
@@ -365,9 +376,9 @@ nativeTest(
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
 		fixture.folder.remove('hooks.d/haproxy');
 		await waitForLog(running, 'hook haproxy unloaded');
-		await fixture.shell('echo 1 > haproxy/a.cfg');
-		await delay(QUIET_PERIOD_MS);
-		t.deepEqual(fixture.runs(), []);
 		t.is((await daemon.hfs('plugins')).stdout, 'This node has no plugins.\n');
+		await fixture.shell('echo 1 > haproxy/a.cfg');
+		await fixture.waitForMarker();
+		t.deepEqual(fixture.runs(), []);
 	},
 );

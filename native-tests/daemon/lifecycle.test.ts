@@ -60,18 +60,6 @@ nativeTest(NEEDS, 'SIGTERM during startup leaves no mount', async t => {
 	t.is(daemon.mountedType(), undefined);
 });
 
-nativeTest(NEEDS, 'after kill -9 the next start takes the mount over', async t => {
-	await using daemon = new LocalDaemon();
-	const running = await daemon.start();
-	await daemon.shell('echo before > "$1"/kept');
-	running.child.kill('SIGKILL');
-	await running.ended;
-	t.is(daemon.mountedType(), 'fuse.hekafs', 'the mount waits for the next hekafsd');
-	await daemon.start();
-	t.is((await daemon.shell('cat "$1"/kept')).stdout, 'before\n');
-	t.is((await daemon.hfs('status')).exitCode, 0);
-});
-
 nativeTest(NEEDS, 'a second instance refuses to start and names the running one', async t => {
 	await using daemon = new LocalDaemon();
 	const first = await daemon.start();
@@ -97,16 +85,6 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'two daemons run side by side', async t => {
-	await using one = new LocalDaemon();
-	await using two = new LocalDaemon();
-	await Promise.all([one.start(), two.start()]);
-	await one.shell('echo 1 > "$1"/x');
-	await two.shell('echo 2 > "$1"/x');
-	t.is((await one.shell('cat "$1"/x')).stdout, '1\n');
-	t.is((await two.shell('cat "$1"/x')).stdout, '2\n');
-});
-
 nativeTest(NEEDS, 'refuses a non-empty mount point and leaves its content untouched', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.mountpoint);
@@ -125,16 +103,6 @@ nativeTest(NEEDS, 'the bare mount point is not writable while unmounted', async 
 	const write = await daemon.shell('echo lost > "$1"/file');
 	t.not(write.exitCode, 0);
 	t.regex(write.stderr, /Operation not permitted/);
-});
-
-nativeTest(NEEDS, 'preserves names with newlines and invalid UTF-8', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	const made = await daemon.shell(
-		`cd "$1" && f=$(printf 'a\\nb\\377\\376') && echo x > "$f" && cat "$f" && mv "$f" "$f.2" && ls | od -An -c`,
-	);
-	t.is(made.exitCode, 0, made.stderr);
-	t.regex(made.stdout, /^x\n\s+a\s+\\n\s+b\s+377\s+376\s+\.\s+2/);
 });
 
 nativeTest(

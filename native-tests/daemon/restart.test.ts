@@ -9,7 +9,7 @@ import {copyBuild, prependCode} from '../support/daemon/other-build.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type PythonClient, startPython, KILL_TOLERANT_ENV} from '../support/clients/python.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -178,7 +178,7 @@ fs.renameSync = (from, to) => {
 	process.kill(process.pid, 'SIGKILL');
 };`;
 
-nativeTest(['root', 'fuse'], 'the mount survives kill -9 while two state holders exist', async t => {
+soakTest(['root', 'fuse'], 'the mount survives kill -9 while two state holders exist', async t => {
 	const moments = ['before', 'after'];
 	await checkClientsSurvive(t, {times: moments.length, env: KILL_TOLERANT_ENV}, async (daemon, running) => {
 		const moment = moments.shift()!;
@@ -204,7 +204,7 @@ fs.readdir = async (path, ...rest) => {
 	return readdir(path, ...rest);
 };`;
 
-nativeTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly after kill -9', async t => {
+soakTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly after kill -9', async t => {
 	await checkClientsSurvive(t, {times: 1, env: KILL_TOLERANT_ENV}, async (daemon, running) => {
 		const program = copyBuild(path.join(daemon.directory, 'slow'));
 		prependCode(program, STARTED_LONG_AGO);
@@ -221,7 +221,7 @@ nativeTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly afte
 const MOMENTS = bySize({small: 2, full: 12});
 const MOMENT_MS = 780 / MOMENTS;
 
-nativeTest(['root', 'fuse'], 'clients survive kill -9 at any point of a reload or a takeover', async t => {
+soakTest(['root', 'fuse'], 'clients survive kill -9 at any point of a reload or a takeover', async t => {
 	let moment = 0;
 	await checkClientsSurvive(t, {times: 2 * MOMENTS, env: KILL_TOLERANT_ENV}, async (daemon, running) => {
 		await waitForAttemptsReset(daemon);

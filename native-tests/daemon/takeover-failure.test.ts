@@ -4,7 +4,7 @@ import type {ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
 import {changeMainBundle, copyBuild, makeIncompatible, prependCode} from '../support/daemon/other-build.ts';
 import {type PythonClient, startPython} from '../support/clients/python.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -77,7 +77,7 @@ nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state
 	await checkWriterReleased(t, writer);
 });
 
-nativeTest(NEEDS, 'after three takeovers crash in a row, the fourth hekafsd remounts', async t => {
+soakTest(NEEDS, 'after three takeovers crash in a row, the fourth hekafsd remounts', async t => {
 	await using daemon = new LocalDaemon();
 	const dying = copyBuild(daemon.directory);
 	const crashCode = 'process.stdout.write = () => process.kill(process.pid, "SIGKILL");';

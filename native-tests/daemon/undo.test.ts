@@ -1,7 +1,7 @@
 /** `restore --at`, `diff --at` and `backup --at` on one daemon: exactness, what is reported as inexact, and the limits. */
 import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {CHANGE_RANDOMLY, LIST_TREE} from '../support/clients/tree-listing.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -32,7 +32,7 @@ const start = async (t: ExecutionContext, daemon: LocalDaemon, flags: Record<str
 	return {running, sh, hfs, record};
 };
 
-nativeTest(NEEDS, 'restores random states exactly, and undoes a restore', async t => {
+soakTest(NEEDS, 'restores random states exactly, and undoes a restore', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon);
 	const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
@@ -142,7 +142,7 @@ cat ../ready`);
 	});
 });
 
-nativeTest(NEEDS, 'a runaway writer evicts only its own versions', async t => {
+soakTest(NEEDS, 'a runaway writer evicts only its own versions', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon, {'--history-limit': '2'});
 	await sh(
@@ -185,7 +185,7 @@ nativeTest(NEEDS, 'begins with the files that exist, and continues after a reloa
 	}
 });
 
-nativeTest(NEEDS, 'continues a history that was copied to another filesystem', async t => {
+soakTest(NEEDS, 'continues a history that was copied to another filesystem', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon);
 	await sh(CHANGE_RANDOMLY, 'copied', '100');

@@ -8,7 +8,7 @@ import {type ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -66,7 +66,7 @@ const checkDaemonWorks = async (
 	t.is((await daemon.shell('cat "$1"/.hekafs/epoch')).stdout, '0\n', what);
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a failing validator rejects the file under its own name, and later files are still validated',
 	async t => {

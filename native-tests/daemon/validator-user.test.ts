@@ -7,7 +7,7 @@ import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {copyBuild} from '../support/daemon/other-build.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -158,47 +158,43 @@ nativeTest(NEEDS, 'an unresponsive validator dies with the process that started 
 	t.pass();
 });
 
-nativeTest(
-	[...LAB, 'gluster'],
-	'the example validator reads GlusterFS before and after a remount',
-	async t => {
-		await using cluster = await Cluster.startServing(1);
-		const h1 = cluster.host(1);
-		const example = readFileSync(path.join(repositoryPath, 'examples/hekafs.d/tenant-ranges.mjs'), 'utf8');
-		const command = '#!/bin/sh\n# hekafs-paths: peek\ncd "$HEKAFS_ROOT" && cat tenants/a/uid_range private\n';
-		await h1.shell(
-			`mkdir -p /etc/hekafs.d ${ROOT}/tenants/a ${ROOT}/tenants/b && echo 100 199 >${ROOT}/tenants/a/uid_range &&
+soakTest([...LAB, 'gluster'], 'the example validator reads GlusterFS before and after a remount', async t => {
+	await using cluster = await Cluster.startServing(1);
+	const h1 = cluster.host(1);
+	const example = readFileSync(path.join(repositoryPath, 'examples/hekafs.d/tenant-ranges.mjs'), 'utf8');
+	const command = '#!/bin/sh\n# hekafs-paths: peek\ncd "$HEKAFS_ROOT" && cat tenants/a/uid_range private\n';
+	await h1.shell(
+		`mkdir -p /etc/hekafs.d ${ROOT}/tenants/a ${ROOT}/tenants/b && echo 100 199 >${ROOT}/tenants/a/uid_range &&
 		install -m 600 /dev/null ${ROOT}/private && cd /etc/hekafs.d &&
 		printf %s "$1" >.a && mv .a ranges.mjs && printf %s "$2" >.b && chmod 755 .b && mv .b peek`,
-			[example, command],
+		[example, command],
+	);
+	await waitFor(async () => /^(?=.*ranges\.mjs)(?=.*peek)/s.test(await runHfsConfig(h1, 'plugins')), {
+		what: 'both validators are loaded',
+	});
+	const write = async (text: string, file: string) =>
+		h1.exec(['sh', '-c', `/bin/echo ${text} >${ROOT}/${file}`]);
+	// The writes are repeated because a validator can exceed its time limit on a busy machine.
+	const waitForRejection = async (text: string, file: string, message: RegExp) =>
+		waitFor(
+			async () =>
+				(await write(text, file)).exitCode === 1 &&
+				message.test(await h1.shell(`tail -n 2 ${ROOT}/.hekafs/rejected`)),
+			{what: `${file} is refused with ${String(message)}`},
 		);
-		await waitFor(async () => /^(?=.*ranges\.mjs)(?=.*peek)/s.test(await runHfsConfig(h1, 'plugins')), {
-			what: 'both validators are loaded',
+	for (const isRemounted of [false, true]) {
+		if (isRemounted) await runHfsConfig(h1, 'remount');
+		await waitForSentinel(h1, 'writable', true);
+		await waitFor(async () => (await write('200 299', 'tenants/b/uid_range')).exitCode === 0, {
+			what: 'a free range is accepted',
 		});
-		const write = async (text: string, file: string) =>
-			h1.exec(['sh', '-c', `/bin/echo ${text} >${ROOT}/${file}`]);
-		// The writes are repeated because a validator can exceed its time limit on a busy machine.
-		const waitForRejection = async (text: string, file: string, message: RegExp) =>
-			waitFor(
-				async () =>
-					(await write(text, file)).exitCode === 1 &&
-					message.test(await h1.shell(`tail -n 2 ${ROOT}/.hekafs/rejected`)),
-				{what: `${file} is refused with ${String(message)}`},
-			);
-		for (const isRemounted of [false, true]) {
-			if (isRemounted) await runHfsConfig(h1, 'remount');
-			await waitForSentinel(h1, 'writable', true);
-			await waitFor(async () => (await write('200 299', 'tenants/b/uid_range')).exitCode === 0, {
-				what: 'a free range is accepted',
-			});
-			const low = isRemounted ? 160 : 150;
-			await waitForRejection(
-				`${low} 299`,
-				'tenants/b/uid_range',
-				new RegExp(`${low} to 299 overlaps with 100 to 199`),
-			);
-			await waitForRejection('x', 'peek', /100 199 .*private: Permission denied\n$/);
-		}
-		t.is(await h1.shell(`cat ${ROOT}/tenants/b/uid_range`), '200 299\n');
-	},
-);
+		const low = isRemounted ? 160 : 150;
+		await waitForRejection(
+			`${low} 299`,
+			'tenants/b/uid_range',
+			new RegExp(`${low} to 299 overlaps with 100 to 199`),
+		);
+		await waitForRejection('x', 'peek', /100 199 .*private: Permission denied\n$/);
+	}
+	t.is(await h1.shell(`cat ${ROOT}/tenants/b/uid_range`), '200 299\n');
+});

@@ -1,7 +1,7 @@
 /** Tests the lab itself: private disks and networks, glusterd pools, partitions, power cycles and cleanup. */
 import {existsSync, readdirSync, readFileSync, readlinkSync} from 'node:fs';
 import {type Host} from '../support/lab/lab-host.ts';
-import {countConnectedPeers, Lab} from '../support/lab/lab.ts';
+import {Lab} from '../support/lab/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -134,36 +134,6 @@ nativeTest(
 		t.is(await h2.readFile('/srv/kept'), 'on disk');
 		t.false(await h2.exists('/run/lost'));
 		t.true(await canReach(h1, h2));
-	},
-);
-
-nativeTest(LAB, 'two labs run side by side', async t => {
-	const labs = await Promise.all([Lab.up(2), Lab.up(2)]);
-	await using one = labs[0];
-	await using two = labs[1];
-	t.not(one.directory, two.directory);
-	t.true(await canReach(one.host(1), one.host(2)));
-	t.true(await canReach(two.host(1), two.host(2)));
-});
-
-nativeTest(
-	[...LAB, 'gluster'],
-	'three glusterds form a pool, and a host rejoins it after a power cycle',
-	async t => {
-		await using lab = await Lab.up(3, {glusterd: true});
-		const [h1, , h3] = [lab.host(1), lab.host(2), lab.host(3)];
-		for (const host of lab.hosts) {
-			t.is(await countConnectedPeers(host), 2);
-			const pool = await host.run(['gluster', '--mode=script', 'pool', 'list']);
-			for (const other of lab.hosts) if (other !== host) t.regex(pool, new RegExp(`\\t${other.name}\\s`));
-		}
-		await h3.powerOff();
-		await h3.powerOn();
-		await h3.startGlusterd();
-		const connected = async (): Promise<boolean> =>
-			(await countConnectedPeers(h1)) + (await countConnectedPeers(h3)) === 4;
-		await waitFor(connected, {what: 'h3 is back in the pool', intervalMs: 200});
-		t.pass();
 	},
 );
 

@@ -1,12 +1,12 @@
 /** Commands that a script runs back to back, on nodes that have just started. */
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
 
-nativeTest(NEEDS, 'each command waits for the filesystem on a node that has just started', async t => {
+soakTest(NEEDS, 'each command waits for the filesystem on a node that has just started', async t => {
 	await using cluster = await Cluster.up(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await cluster.bootstrap();

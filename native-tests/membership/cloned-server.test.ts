@@ -21,7 +21,7 @@ import {
 } from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
 import {bySize} from '../support/size.ts';
 
@@ -84,7 +84,7 @@ nativeTest(
 	},
 );
 
-nativeTest([...LAB, 'gluster'], 'a server that was reset by force rejoins as its output advises', async t => {
+soakTest([...LAB, 'gluster'], 'a server that was reset by force rejoins as its output advises', async t => {
 	await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
 	const {hosts} = cluster.lab;
 	const [h1, reset] = [cluster.host(1), hosts.at(-1)!];

@@ -10,14 +10,15 @@ import {
 	ROOT,
 	fetchStatus,
 	waitForSentinel,
+	PAUSE_DIRECTORY,
 } from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const PAUSE_DIRECTORY = '/run/pause';
+
 const REFUSED = 6;
 const CHANGE = {timeoutMs: 120_000};
 
@@ -49,7 +50,7 @@ const checkConverged = async (
 	t.regex(await listBrickContent(servers[0]!), /kept/);
 };
 
-nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the other has to join', async t => {
+soakTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the other has to join', async t => {
 	await using cluster = await Cluster.up(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const results = await Promise.all([h1.hfs(['serve'], CHANGE), h2.hfs(['serve'], CHANGE)]);
@@ -59,11 +60,15 @@ nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the oth
 	const [first, second] = results[0].exitCode === 0 ? [h1, h2] : [h2, h1];
 	await joinAll(first, [second]);
 	await runHfsConfig(second, 'serve');
+	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
+	const inits = await Promise.all([h1.hfs(['init']), h2.hfs(['init'])]);
+	t.deepEqual(inits.map(({exitCode}) => exitCode).sort(), [0, REFUSED], 'one init succeeds');
+	t.is(await h1.run(['ls', `${ROOT}/nodes`]).then(names => names.trim().split('\n').length), 2);
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
 	await checkConverged(t, cluster, [h1, h2]);
 });
 
-nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
+soakTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
 	await using cluster = await Cluster.startServing(3, 2);
 	const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
@@ -150,7 +155,7 @@ nativeTest(
 	NEEDS,
 	'the majority continues when the coordinating node is partitioned during its change',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
+		await using cluster = await Cluster.startServing(3);
 		await cluster.host(1).writeFile(`${ROOT}/kept`, 'all the time\n');
 		await checkPartitionAt(t, cluster, 'before:decide');
 		await checkPartitionAt(t, cluster, 'before:writeRecord');

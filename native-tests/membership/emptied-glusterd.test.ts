@@ -13,7 +13,7 @@ import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../supp
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -73,7 +73,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all running nodes', async t => {
+soakTest(NEEDS, 'no member is revoked when the directory is emptied on all running nodes', async t => {
 	const cluster = await serverAndClient(t);
 	const {hosts} = cluster.lab;
 	const [h1, h2] = hosts as [Host, Host];
@@ -97,7 +97,7 @@ nativeTest(NEEDS, 'no member is revoked when the directory is emptied on all run
 	for (const host of hosts) t.is(await listTree(host), tree);
 });
 
-nativeTest(NEEDS, 'a sole server that retains only its UUID revokes no client', async t => {
+soakTest(NEEDS, 'a sole server that retains only its UUID revokes no client', async t => {
 	const cluster = await serverAndClient(t);
 	const {hosts} = cluster.lab;
 	const [h1, h2] = hosts as [Host, Host];

@@ -42,7 +42,7 @@ nativeTest(
 	NEEDS,
 	`growing from 1 to ${NODES} servers and retiring one under load fails no write, loses none and leaves identical bricks`,
 	async t => {
-		await using cluster = await Cluster.startServing(NODES, 1, {env: LONG_WAIT_ENV});
+		await using cluster = await Cluster.startServing(NODES, 1, {env: LONG_WAIT_ENV, isFresh: true});
 		const {hosts} = cluster.lab;
 		const [h1, h2, h3] = hosts as [Host, Host, Host];
 		const writers = Promise.all([h1, h2, h3].map(runWriter));

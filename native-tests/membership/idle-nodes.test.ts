@@ -5,7 +5,7 @@
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** The smallest cluster in which idle nodes defer. */
@@ -16,7 +16,7 @@ const HOOK = `umask 022; mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d/hook
 printf '#!/bin/sh\\n# hekafs-paths: file\\ntouch /run/hooked\\n' >hook && chmod 755 hook`;
 const FOLLOWED = /in use, epoch 2$/m;
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify'],
 	'idle nodes defer a server set change, invisibly to their next client',
 	async t => {

@@ -6,7 +6,7 @@ import {runDoctor} from '../support/cluster/doctor.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'ipv6'] as const;
@@ -35,7 +35,7 @@ const assertReplicates = async (
 	t.is(await reader.readFile(`${ROOT}/file`), text);
 };
 
-nativeTest(NEEDS, 'an IPv6-only cluster forms, fails over, moves a server and recovers', async t => {
+soakTest(NEEDS, 'an IPv6-only cluster forms, fails over, moves a server and recovers', async t => {
 	await using cluster = await Cluster.up(3, {
 		glusterd: false,
 		async beforeStart(host) {
@@ -103,44 +103,40 @@ nativeTest(NEEDS, 'an IPv6-only cluster forms, fails over, moves a server and re
 	t.is(await h3.readFile(`${ROOT}/file`), 'without h3');
 });
 
-nativeTest(
-	NEEDS,
-	'a dual-stack cluster stays on IPv4, and works while only some nodes have inet6',
-	async t => {
-		await using cluster = await Cluster.startServing(3, 2);
-		const {hosts} = cluster.lab;
-		const [h1, h2, h3] = hosts as [Host, Host, Host];
-		for (const host of hosts) await addAddress(host);
-		for (const host of hosts)
-			await host.shell('printf %s "$1" >>/etc/hosts; echo multi on >/etc/host.conf', [IPV6_HOSTS]);
-		t.true((await h1.run(['getent', 'ahosts', 'h2'])).startsWith(PREFIX));
-		t.like(await runDoctor(h1), {findings: [], result: 'healthy'});
-		t.is(await listListeners(h1), '0.0.0.0:24100 0.0.0.0:8080 ');
+soakTest(NEEDS, 'a dual-stack cluster stays on IPv4, and works while only some nodes have inet6', async t => {
+	await using cluster = await Cluster.startServing(3, 2);
+	const {hosts} = cluster.lab;
+	const [h1, h2, h3] = hosts as [Host, Host, Host];
+	for (const host of hosts) await addAddress(host);
+	for (const host of hosts)
+		await host.shell('printf %s "$1" >>/etc/hosts; echo multi on >/etc/host.conf', [IPV6_HOSTS]);
+	t.true((await h1.run(['getent', 'ahosts', 'h2'])).startsWith(PREFIX));
+	t.like(await runDoctor(h1), {findings: [], result: 'healthy'});
+	t.is(await listListeners(h1), '0.0.0.0:24100 0.0.0.0:8080 ');
 
-		for (const host of [h2, h3]) {
-			await host.shell(SET_INET6);
-			await stopHekafsd(cluster.daemon(host));
-			await cluster.start(host);
-			for (const each of hosts) await waitForSentinel(each, 'healthy', true);
-		}
-		t.is(await listListeners(h2), '*:24100 *:8080 ');
-		await runHfsConfig(h3, 'serve');
-		await assertReplicates(t, h3, h1, 'mixed');
-		await cluster.waitUntilHealed();
+	for (const host of [h2, h3]) {
+		await host.shell(SET_INET6);
+		await stopHekafsd(cluster.daemon(host));
+		await cluster.start(host);
+		for (const each of hosts) await waitForSentinel(each, 'healthy', true);
+	}
+	t.is(await listListeners(h2), '*:24100 *:8080 ');
+	await runHfsConfig(h3, 'serve');
+	await assertReplicates(t, h3, h1, 'mixed');
+	await cluster.waitUntilHealed();
 
-		// The brick of h2 sees the IPv4 connections of h1 at mapped addresses, and must still recognize them.
-		const listConnections = async (): Promise<string> =>
-			h1.shell(
-				`ss -Htnp state established "dst $1:24100" | grep "pid=$(cat /run/hekafs/gen-$2.pid)," | awk '{print $3}'`,
-				[h2.address, String((await fetchStatus(h1)).gate.generation)],
-			);
-		const readRevocations = async (): Promise<string> => h2.readFile('/run/hekafs/revocations-enforced');
-		const [connections, revocations] = [await listConnections(), await readRevocations()];
-		t.not(connections, '');
-		await runHfsConfig(h3, 'rotate-key');
-		await waitFor(async () => (await readRevocations()) !== revocations, {
-			what: 'h2 enforces the revocation',
-		});
-		t.is(await listConnections(), connections);
-	},
-);
+	// The brick of h2 sees the IPv4 connections of h1 at mapped addresses, and must still recognize them.
+	const listConnections = async (): Promise<string> =>
+		h1.shell(
+			`ss -Htnp state established "dst $1:24100" | grep "pid=$(cat /run/hekafs/gen-$2.pid)," | awk '{print $3}'`,
+			[h2.address, String((await fetchStatus(h1)).gate.generation)],
+		);
+	const readRevocations = async (): Promise<string> => h2.readFile('/run/hekafs/revocations-enforced');
+	const [connections, revocations] = [await listConnections(), await readRevocations()];
+	t.not(connections, '');
+	await runHfsConfig(h3, 'rotate-key');
+	await waitFor(async () => (await readRevocations()) !== revocations, {
+		what: 'h2 enforces the revocation',
+	});
+	t.is(await listConnections(), connections);
+});

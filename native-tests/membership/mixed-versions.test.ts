@@ -1,11 +1,10 @@
 /** Rolling change of the GlusterFS version as described in docs/guides/INSTALL.md, with server set changes in between. */
-import {type ExecutionContext} from 'ava';
 import {Cluster, runHfsConfig, joinAll, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {switchGlusterVersion, readGlusterVersion} from '../support/gluster/other-gluster.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters} from '../support/clients/run-writers.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
+import {checkWritersUndisturbed} from '../support/clients/run-writers.ts';
 import {bySize, IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -37,21 +36,7 @@ const isConnected = async (server: Host, client: Host): Promise<boolean> =>
 		`sport = :${BRICK_PORT} and dst ${client.address}`,
 	])) !== '';
 
-/** Asserts that writers on these hosts see no error and lose no write during an action. */
-const checkWriters = async (
-	t: ExecutionContext,
-	hosts: readonly Host[],
-	action: () => Promise<void>,
-): Promise<void> => {
-	const reports = await runWriters(hosts, async throttle => {
-		await throttle();
-		await action();
-	});
-	for (const {failures, lost, duplicates} of reports)
-		t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
-};
-
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'other-gluster'],
 	'writers see no errors during a rolling GlusterFS version change with key rotations, removals and joins',
 	async t => {
@@ -62,14 +47,14 @@ nativeTest(
 		);
 		const [h1, h2, ...others] = cluster.lab.hosts as [Host, Host, ...Host[]];
 		const client = others.at(-1)!;
-		await checkWriters(t, [h1], async () => {
+		await checkWritersUndisturbed(t, [h1], async () => {
 			for (const host of [h2, client]) await restartWithOtherGluster(cluster, host);
 		});
 		t.not(await readGlusterVersion(h1), await readGlusterVersion(h2));
 		const mixed = [h1, h2];
 		const bricks = (): number[] => mixed.map(host => host.processes('--process-name brick')[0]!.pid);
 		const bricksBefore = bricks();
-		await checkWriters(t, bySize({small: [h2], full: mixed}), async () => {
+		await checkWritersUndisturbed(t, bySize({small: [h2], full: mixed}), async () => {
 			for (const host of mixed) {
 				await host.run(['cp', identity, oldIdentity]);
 				await runHfsConfig(host, 'rotate-key');
@@ -108,7 +93,7 @@ nativeTest(
 
 		// The small run stops before h1 has changed.
 		if (!IS_FULL_SIZE) return;
-		await checkWriters(t, [client], async () => {
+		await checkWritersUndisturbed(t, [client], async () => {
 			for (const host of others) await runHfsConfig(host, 'serve');
 			for (const host of [h1, cluster.host(3)]) await restartWithOtherGluster(cluster, host);
 		});

@@ -22,8 +22,9 @@ import {
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {HAS_SOAK_TESTS} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const NODES = 'docs/guides/NODES.md';
@@ -32,7 +33,7 @@ const editHostsFiles = async (hosts: readonly Host[], edit: (text: string) => st
 	for (const host of hosts) await host.writeFile('/etc/hosts', edit(await host.readFile('/etc/hosts')));
 };
 
-nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never refilled', async t => {
+nativeTest(NEEDS, 'a server that gets a new name or address is never refilled', async t => {
 	await using cluster = await Cluster.startServing(3);
 	const {hosts} = cluster.lab;
 	const [h1, h2, h3] = hosts as [Host, Host, Host];
@@ -52,13 +53,15 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 	};
 
 	// A new DHCP lease at a restart, and DNS follows: no command is needed.
-	await stopHekafsd(cluster.daemon(h3));
-	await changeAddress(h3, `${subnet}203`);
-	await editHostsFiles(hosts, text => text.replace(`${h3.address} h3\n`, `${subnet}203 h3\n`));
-	const afterLease = await writeAndList('lease');
-	await cluster.start(h3);
-	await assertRecovered(afterLease);
-	t.notRegex(cluster.daemon(h3).output(), /do not reach this node|has moved from/);
+	if (HAS_SOAK_TESTS) {
+		await stopHekafsd(cluster.daemon(h3));
+		await changeAddress(h3, `${subnet}203`);
+		await editHostsFiles(hosts, text => text.replace(`${h3.address} h3\n`, `${subnet}203 h3\n`));
+		const afterLease = await writeAndList('lease');
+		await cluster.start(h3);
+		await assertRecovered(afterLease);
+		t.notRegex(cluster.daemon(h3).output(), /do not reach this node|has moved from/);
+	}
 
 	// A new name at the same address.
 	await stopHekafsd(cluster.daemon(h3));
@@ -79,6 +82,8 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 		what: 'h2 shows the new name',
 	});
 
+	if (!HAS_SOAK_TESTS) return;
+
 	// A new address while the server runs, and DNS does not follow.
 	await changeAddress(h3, `${subnet}204`);
 	const {command} = await waitForAdvice(h3, 'address-changed', /do not reach this node/);
@@ -94,7 +99,7 @@ nativeTest(NEEDS, 'one server moves, is renamed and moves again, and is never re
 	t.deepEqual((await runDoctor(h1)).findings, []);
 });
 
-nativeTest(NEEDS, 'all servers move at once, after they were probed by IP address', async t => {
+soakTest(NEEDS, 'all servers move at once, after they were probed by IP address', async t => {
 	await using cluster = await Cluster.up(3, {glusterd: false});
 	const hosts = [...cluster.lab.hosts];
 	const [h1, h2, h3] = hosts as [Host, Host, Host];

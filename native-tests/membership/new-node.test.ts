@@ -2,7 +2,7 @@
 import {Cluster, fetchStatus, ROOT, waitForCompleteMirror} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -22,7 +22,7 @@ const restartWithoutMirror = async (cluster: Cluster, host: Host): Promise<void>
 	await waitFor(async () => (await fetchStatus(host)).mirror?.checkedAt != null, {what: 'there is a mirror'});
 };
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	"a client is seeded from a server's mirror while files change, and a server is not",
 	async t => {

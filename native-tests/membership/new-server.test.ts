@@ -7,7 +7,7 @@ import {
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
 /** `WRITE` uses two ranges of this many files. All three together exceed the number above which a brick is copied. */
@@ -47,7 +47,7 @@ const join = async (cluster: Cluster, host: Host): Promise<string> => {
 const wasMarked = async (host: Host): Promise<boolean> =>
 	(await host.exec(['test', '-e', '/var/log/hekafs/mark.log'])).exitCode === 0;
 
-nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is synchronous', async t => {
+soakTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is synchronous', async t => {
 	await using cluster = await Cluster.startServing(SERVERS + 1, SERVERS, {
 		env: {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'},
 	});
@@ -80,7 +80,7 @@ nativeTest([...LAB, 'gluster'], 'a seeded brick alone has the whole tree, and is
 	await joining.shell(`cd ${ROOT}/many && rm -r d linked && mkdir d && echo new >d/1`);
 });
 
-nativeTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {
+soakTest([...LAB, 'gluster'], 'self-heal fills the brick if it cannot be copied', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.shell(FILL, [], {timeoutMs: 600_000});

@@ -4,33 +4,27 @@
  */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../src/cli/doctor/finding.ts';
-import {type Admin} from '../support/cluster/admin.ts';
-import {getAdmin} from '../support/cluster/changed-machines.ts';
+import {createAdmin} from '../support/cluster/admin.ts';
 import {
 	Cluster,
 	runHfsConfig,
 	ROOT,
-	SENTINELS,
 	fetchStatus,
 	waitForSentinel,
+	waitForReason,
 } from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {runConfirmed} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
+import {runAsAdmin} from '../support/cluster/changed-machines.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const serverAndClient = sharedCluster(2, 1);
-
-const waitForReason = async (host: Host, pattern: RegExp): Promise<void> => {
-	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
-		what: `the reason of ${host.name} matches ${pattern.source}`,
-	});
-};
 
 /** Asserts that the doctor has exactly one finding, with its remedy on the node `on`, and returns it. */
 const expectSingleFinding = async (
@@ -50,41 +44,35 @@ const expectSingleFinding = async (
 	return findings[0]!;
 };
 
-const runPasted = async (t: ExecutionContext, admin: Admin, command: string): Promise<string> => {
-	const {exitCode, stdout, stderr} = await admin.bash(command);
-	t.is(exitCode, 0, `${command}\n${stdout}${stderr}`);
-	return stdout;
-};
-
 /** Runs a remedy on a member, and the join command that it prints on the other node. */
 const joinByRemedy = async (
 	t: ExecutionContext,
 	{remedy}: Finding,
-	member: Admin,
-	joining: Admin,
+	member: Host,
+	joining: Host,
 ): Promise<void> => {
-	const printed = await runPasted(t, member, remedy.command!);
-	await runPasted(t, joining, printed.trim().split('\n').at(-1)!);
-	await waitForSentinel(joining.host, 'healthy', true);
+	const printed = await runAsAdmin(t, member, remedy.command!);
+	await runAsAdmin(t, joining, printed.trim().split('\n').at(-1)!);
+	await waitForSentinel(joining, 'healthy', true);
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a peer that has not joined, was removed, or lost its keyring is one finding on each side',
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const [admin1, admin2] = [await getAdmin(h1), await getAdmin(h2)];
+
 		await runHfsConfig(h1, 'serve');
 		const diagnoseAndJoin = async (text: RegExp): Promise<void> => {
-			await waitForReason(h2, /^not-joined\t/);
+			await waitForReason([h2], /^not-joined\t/);
 			await waitForSentinel(h1, 'healthy', true);
 			const peer = await expectSingleFinding(t, h1, 'peer-untrusted', null);
 			t.is(peer.severity, 'warning');
 			t.regex(peer.text, text);
 			const own = await expectSingleFinding(t, h2, 'not-joined', 'h1');
 			t.is(own.remedy.command, peer.remedy.command);
-			await joinByRemedy(t, own, admin1, admin2);
+			await joinByRemedy(t, own, h1, h2);
 		};
 		await diagnoseAndJoin(/has not joined/);
 		await runHfsConfig(h1, 'remove', 'h2');
@@ -98,24 +86,19 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
+soakTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
 	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
-	await waitForReason(h2, /^not-joined\t.*detached/);
+	await waitForReason([h2], /^not-joined\t.*detached/);
 	await h1.writeFile(`${ROOT}/secret`, 'not for h2\n');
 	t.false(await h2.exists(`${ROOT}/secret`));
 	t.not((await h2.exec(['touch', `${ROOT}/by-h2`])).exitCode, 0);
-	await joinByRemedy(
-		t,
-		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
-		await getAdmin(h1),
-		await getAdmin(h2),
-	);
+	await joinByRemedy(t, await expectSingleFinding(t, h2, 'not-a-member', 'h1'), h1, h2);
 	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
 });
 
-nativeTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
+soakTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
 	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await stopHekafsd(cluster.daemon(h2));
@@ -127,16 +110,11 @@ nativeTest(NEEDS, 'a node detached while it was off reports that, with a working
 	});
 	await h2.startGlusterd();
 	await cluster.start(h2);
-	await waitForReason(h2, /^not-joined\t.*detached/);
-	await joinByRemedy(
-		t,
-		await expectSingleFinding(t, h2, 'not-a-member', 'h1'),
-		await getAdmin(h1),
-		await getAdmin(h2),
-	);
+	await waitForReason([h2], /^not-joined\t.*detached/);
+	await joinByRemedy(t, await expectSingleFinding(t, h2, 'not-a-member', 'h1'), h1, h2);
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the remedy for a reinstalled machine removes the old node and joins the new one',
 	async t => {
@@ -148,16 +126,11 @@ nativeTest(
 		);
 		await h2.startGlusterd();
 		await cluster.start(h2);
-		await joinByRemedy(
-			t,
-			await expectSingleFinding(t, h1, 'node-replaced', null),
-			await getAdmin(h1),
-			await getAdmin(h2),
-		);
+		await joinByRemedy(t, await expectSingleFinding(t, h1, 'node-replaced', null), h1, h2);
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a wrong address is identified by certificate, even if only the brick presents one',
 	async t => {
@@ -186,7 +159,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the majority keeps writing beside a member with another filesystem; the remedy moves that member over',
 	async t => {
@@ -199,7 +172,7 @@ nativeTest(
 		await cluster.start(h3);
 		await runHfsConfig(h3, 'serve', '--bootstrap');
 		for (const host of [h1, h2]) await cluster.start(host);
-		for (const host of hosts) await waitForReason(host, /two-filesystems/);
+		for (const host of hosts) await waitForReason([host], /two-filesystems/);
 		for (const host of [h1, h2]) {
 			await waitForSentinel(host, 'writable', true);
 			await host.writeFile(`${ROOT}/by-${host.name}`, 'fine\n');
@@ -208,7 +181,7 @@ nativeTest(
 
 		const found = (await runDoctor(h1)).findings.find(({code}) => code === 'two-filesystems');
 		t.is(found?.remedy.on, null);
-		await runConfirmed(t, await getAdmin(h1), found!.remedy.command!);
+		await runConfirmed(t, await createAdmin(h1), found!.remedy.command!);
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},

@@ -16,7 +16,7 @@ nativeTest(
 	NEEDS,
 	'mounts of overlapping server sets from older epochs can neither read nor write',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 2);
+		await using cluster = await Cluster.startServing(3, 2, {isFresh: true});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const firstAndSecond = await runHfsConfig(h1, 'volfile');
 		await mountByHand(h1, firstAndSecond);

@@ -2,12 +2,18 @@
  * A server dies before another one is healed. GlusterFS heals only when all bricks are up, so waiting does not help
  * (GLUSTER.md G28).
  */
-import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {
+	Cluster,
+	runHfsConfig,
+	ROOT,
+	fetchStatus,
+	waitForSentinel,
+	PAUSE_DIRECTORY,
+} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-const PAUSE = '/srv';
 /** The step after the fenced heal and before the decision. */
 const AFTER_HEAL = 'before:10';
 const IN_BRICK = 'cd /var/lib/hekafs/bricks/*/d';
@@ -32,7 +38,7 @@ nativeTest(
 	[...LAB, 'gluster'],
 	'retiring a dead server heals the others; after a rollback, that server is healed when it returns',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE}});
+		await using cluster = await Cluster.startServing(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h2.shell(
 			`mkdir ${ROOT}/d; cd ${ROOT}/d; for n in a b c; do echo old | tee changed-$n >removed-$n; done`,
@@ -40,9 +46,9 @@ nativeTest(
 
 		await leaveUnhealed(cluster, 'a');
 		await h2.shell(buildChangeScript('b'));
-		await h2.writeFile(`${PAUSE}/at`, AFTER_HEAL);
+		await h2.shell(`mkdir ${PAUSE_DIRECTORY}; echo ${AFTER_HEAL} >${PAUSE_DIRECTORY}/at`);
 		const interrupted = h2.hfs(['retire', 'h3']);
-		await waitFor(async () => h2.exists(`${PAUSE}/paused`), {what: 'h1 is healed'});
+		await waitFor(async () => h2.exists(`${PAUSE_DIRECTORY}/paused`), {what: 'h1 is healed'});
 		t.is(await h1.shell(buildCheckScript('a')), 'new\nmade\n');
 		cluster.daemon(h2).signal('SIGKILL');
 		await cluster.daemon(h2).exited;

@@ -12,8 +12,8 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
 import {buildOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
 import {repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
-import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
+import {waitForProgress, checkWritersUndisturbed} from '../support/clients/run-writers.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -87,7 +87,7 @@ const withReadChecks = async (
 	}
 };
 
-nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under writers', async t => {
+soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under writers', async t => {
 	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
 	t.teardown(async () => rm(build, {recursive: true}));
 	await provideOldCommit();
@@ -111,14 +111,8 @@ nativeTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one und
 	await holder.run('pwrite', 'held', 0, 'before ');
 
 	// h1 is upgraded first, and h3 last. The read checks write with both versions at every size.
-	const underWriters = async (action: () => Promise<void>): Promise<void> => {
-		const reports = await runWriters(bySize({small: [h3], full: [h1, h3]}), async throttle => {
-			await throttle();
-			await action();
-		});
-		for (const {failures, lost, duplicates} of reports)
-			t.deepEqual([failures, lost, duplicates], [[], [], 0]);
-	};
+	const underWriters = async (action: () => Promise<void>): Promise<void> =>
+		checkWritersUndisturbed(t, bySize({small: [h3], full: [h1, h3]}), action);
 	const at = new Date().toISOString();
 	await underWriters(async () => {
 		await withReadChecks(t, [h1, h3], async () => upgrade(t, h1, hosts));

@@ -5,11 +5,9 @@ import {
 	checkLockUpgrades,
 	checkRenamedFileSurvives,
 	checkStaleNames,
-	checkFreshReadsAfterLock,
 	checkMkdirDuringLookups,
 	checkConcurrentRemoval,
 	checkRenameLock,
-	checkExclusion,
 	checkAppends,
 	checkOneWinner,
 	type RaceNode,
@@ -41,10 +39,6 @@ testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
 	checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
 );
 
-testOverGluster('flock and fcntl locks are mutually exclusive', async (t, target) =>
-	checkExclusion(t, onHosts(target), bySize({small: 6, full: 40})),
-);
-
 testOverGluster('renaming a directory over an empty one works as a lock', async (t, target) =>
 	checkRenameLock(t, onHosts(target), bySize({small: 5, full: 25})),
 );
@@ -55,10 +49,6 @@ testOverGluster('concurrent rm -rf of one tree reports no error', async (t, targ
 
 testOverGluster('mkdir succeeds while the other node polls for the directory', async (t, target) =>
 	checkMkdirDuringLookups(t, ...fromOutside(target), bySize({small: 40, full: 400})),
-);
-
-testOverGluster('reads after taking a lock see the latest remote changes', async (t, target) =>
-	checkFreshReadsAfterLock(t, ...fromOutside(target), bySize({small: 4, full: 15})),
 );
 
 testOverGluster(

@@ -5,7 +5,7 @@ import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
 import {MIRROR} from '../support/cluster/scrub.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -30,7 +30,7 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 	return listing;
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'reason and doctor name the server to start, on a mounted node and on one that has just started',
 	async t => {
@@ -47,7 +47,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'if that server is lost, a recovery names and archives the file that it gives up',
 	async t => {

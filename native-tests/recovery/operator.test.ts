@@ -6,13 +6,13 @@ import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../supp
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'serve shows progress, status names the tie-breaker, and recovering without it needs a typed confirmation',
 	async t => {
@@ -72,9 +72,7 @@ nativeTest(
 		await otherHost.writeFile(`${ROOT}/many/101`, 'after\n');
 
 		// The server returns and learns that it was retired.
-		await firstHost.powerOn();
-		await firstHost.startGlusterd();
-		await cluster.start(firstHost);
+		await cluster.boot(firstHost);
 		await waitFor(async () => !(await fetchStatus(firstHost)).serving, {
 			what: 'the returned node knows that it is retired',
 		});

@@ -9,6 +9,8 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'xfs'] as const;
 
+const FILESYSTEMS = bySize<ReadonlyArray<'ext4' | 'xfs'>>({small: ['ext4'], full: ['ext4', 'xfs']});
+
 const BEFORE = `mkdir ${ROOT}/d && cd ${ROOT}/d
 for name in saved overwritten appended truncated removed moved linked owned mode old extended; do echo old >$name; done
 mkdir gone from to tree && echo old >from/file && echo old >tree/file && echo old >gone/file && ln -s saved was-there`;
@@ -87,7 +89,7 @@ const LAST_OPERATIONS = [
 ] as const;
 const LIST_BRICK_SCRIPT = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@\n' -type f -exec md5sum {} + | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
 
-for (const filesystem of ['ext4', 'xfs'] as const) {
+for (const filesystem of FILESYSTEMS) {
 	nativeTest(NEEDS, `acknowledged changes are on disk: ${filesystem}`, async t => {
 		await using cluster = await Cluster.startServing(1, 1, {
 			beforeStart: async host => mountDisk(host, filesystem),
@@ -136,7 +138,7 @@ const checkSavesSurviveCut = async (t: ExecutionContext, cluster: Cluster): Prom
 };
 
 // On mixed disks, a replica that survives on one filesystem could hide a loss on the other.
-for (const filesystem of bySize<ReadonlyArray<'ext4' | 'xfs'>>({small: ['ext4'], full: ['ext4', 'xfs']})) {
+for (const filesystem of FILESYSTEMS) {
 	nativeTest(
 		NEEDS,
 		`no change is lost when servers lose power, also during saves: ${filesystem}`,
@@ -179,9 +181,7 @@ nativeTest(
 		await cutPower(servers);
 		isCut = true;
 		// h2 gets power for a moment. What it detects then must survive the second cut.
-		await h2.powerOn();
-		await h2.startGlusterd();
-		await cluster.start(h2);
+		await cluster.boot(h2);
 		await waitFor(() => h2.processes('--process-name brick').length > 0, {
 			what: 'the brick of h2 runs',
 		});

@@ -1,16 +1,15 @@
 /** Interrupts `hfs_config recover` between its steps, and runs it again. */
 import {RECOVERY_STEPS, type RecoveryStep} from '../../src/system/util/pause-point.ts';
-import {PAUSE_DIRECTORY} from '../crash/crash-lab.ts';
-import {Cluster, fetchStatus, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
-import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {
-	bootTogether,
-	listMirroredTree,
-	listTree,
-	makeVariedTree,
-	waitForReasonLine,
-} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+	Cluster,
+	fetchStatus,
+	runHfsConfig,
+	waitForSentinel,
+	PAUSE_DIRECTORY,
+} from '../support/cluster/cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
+import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -24,8 +23,8 @@ const STEPS = bySize<Record<string, Record<keyof typeof RECOVERY_STEPS, readonly
 });
 
 for (const [fault, {uncommitted, committed}] of Object.entries(STEPS))
-	nativeTest([...LAB, 'gluster'], `a ${fault} during a recovery loses nothing`, async t => {
-		await using cluster = await Cluster.startServing(2, 2, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
+	soakTest([...LAB, 'gluster'], `a ${fault} during a recovery loses nothing`, async t => {
+		await using cluster = await Cluster.startServing(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await makeVariedTree(h1);
 		const history = await runHfsConfig(h1, 'history', 'tenants/acme/uid', '--json');
@@ -42,7 +41,7 @@ for (const [fault, {uncommitted, committed}] of Object.entries(STEPS))
 			await waitFor(isPaused, {what: `the recovery reaches ${step}`, deadlineMs: 150_000});
 			if (fault === 'power cut') {
 				await h2.powerOff();
-				await bootTogether(cluster, [h2]);
+				await cluster.boot(h2);
 			} else {
 				cluster.daemon(h2).signal('SIGKILL');
 				await cluster.daemon(h2).exited;

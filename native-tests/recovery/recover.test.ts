@@ -5,7 +5,6 @@ import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {
-	bootTogether,
 	findRecoverCommand,
 	listArchived,
 	listMirroredTree,
@@ -14,9 +13,12 @@ import {
 	runConfirmed,
 	waitForReasonLine,
 } from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const fourNodes = sharedCluster(4, 3);
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
 const UID = 'tenants/acme/uid';
@@ -31,7 +33,7 @@ nativeTest(
 	NEEDS,
 	'two of three servers are lost: a client recovers with the history, and both return together',
 	async t => {
-		await using cluster = await Cluster.startServing(4, 3);
+		const cluster = await fourNodes(t);
 		const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 		await makeVariedTree(h4);
 		const beforeWrite = new Date().toISOString();
@@ -77,7 +79,7 @@ nativeTest(
 			'-ec',
 			`until [ -e /run/stop ]; do date > ${ROOT}/tick; sleep 0.2; done`,
 		]);
-		await bootTogether(cluster, [h1, h2]);
+		await cluster.boot(h1, h2);
 		for (const host of [h1, h2]) {
 			await waitForArchive(host, 'brick,mirror');
 			await waitForSentinel(host, 'healthy', true);
@@ -95,7 +97,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'all servers are lost: the newest mirror wins, no mirror is deleted, and a backup can be chosen',
 	async t => {

@@ -5,7 +5,7 @@ import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {listArchived} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -52,14 +52,14 @@ nativeTest(NEEDS, 'a server that has restarted is scrubbed', async t => {
 	t.regex(cluster.readDaemonOutput(cluster.host(1)), REPAIRED);
 });
 
-nativeTest(NEEDS, 'bricks are scrubbed periodically', async t => {
+soakTest(NEEDS, 'bricks are scrubbed periodically', async t => {
 	const cluster = await startScrubbed(t, {HEKAFS_SCRUB_INTERVAL: '10'});
 	await inBrick(cluster.host(2), 'corrupt file');
 	await waitUntilRepaired(cluster.host(2));
 	t.regex(cluster.readDaemonOutput(cluster.host(1)), REPAIRED);
 });
 
-nativeTest(NEEDS, 'a rebuild of a sound server first repairs the others with its vote', async t => {
+soakTest(NEEDS, 'a rebuild of a sound server first repairs the others with its vote', async t => {
 	const cluster = await manualOnly(t);
 	const [h1, , h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.shell(`cd ${ROOT} && echo right >file && echo right >edited && ln -s right link && touch xattr`);
@@ -98,7 +98,7 @@ for i in range(${FILES}):
         os.setxattr(file.fileno(), "trusted.gfid", random.randbytes(16))
 '`;
 
-nativeTest(NEEDS, `a scrub compares all of ${FILES} files`, async t => {
+soakTest(NEEDS, `a scrub compares all of ${FILES} files`, async t => {
 	const cluster = await manualOnly(t);
 	await Promise.all(cluster.lab.hosts.map(async host => inBrick(host, POPULATE)));
 	const {entries, differences} = await runScrub(cluster.host(1));

@@ -2,8 +2,8 @@
  * A config server's disk fills up, alone or while another server is down. It catches up once there is space
  * (GLUSTER.md G13, G16).
  */
-import {setTimeout as delay} from 'node:timers/promises';
-import {ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+
+import {ROOT, fetchStatus, waitForSentinel, waitForReason} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -13,8 +13,6 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3, 3, {beforeStart: mountExt4Disk});
-/** Long enough for GlusterFS to try and fail to heal the server. */
-const FULL_MS = 12_000;
 
 nativeTest(
 	NEEDS,
@@ -22,41 +20,44 @@ nativeTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
+		await h1.shell(`mkdir ${ROOT}/filled && cd ${ROOT}/filled && echo old > replaced && echo old > removed`);
 		await fillDisk(h3);
 		await h1.shell(
-			`cd ${ROOT}/d && mkdir made && ln -s made link && echo new > .new && mv .new replaced && rm removed && echo new > made/file`,
+			`cd ${ROOT}/filled && mkdir made && ln -s made link && echo new > .new && mv .new replaced && rm removed && echo new > made/file`,
 		);
-		await delay(FULL_MS);
-		t.is(await h2.shell(`cd ${ROOT}/d && ls && cat replaced link/file`), 'link\nmade\nreplaced\nnew\nnew\n');
+		await waitForReason([h3], /is full/);
+		t.is(
+			await h2.shell(`cd ${ROOT}/filled && ls && cat replaced link/file`),
+			'link\nmade\nreplaced\nnew\nnew\n',
+		);
 		const daemon = cluster.daemon(h3);
 		daemon.signal('SIGKILL');
 		await daemon.exited;
 		await cluster.start(h3);
 		await waitForSentinel(h3, 'writable', true);
-		await h3.shell(`echo new >${ROOT}/d/made/file`);
+		await h3.shell(`echo new >${ROOT}/filled/made/file`);
 		await freeDiskSpace(h3);
 		await cluster.waitUntilHealed();
 		await waitFor(async () => (await fetchStatus(h3)).reasons.length === 0, {
 			what: 'h3 reports no problem',
 		});
 		// A full disk can leave a file without its gfid handle.
-		await h3.shell('cd /var/lib/hekafs/bricks/*/ && find .glusterfs -samefile d/made/file -delete');
-		await h1.shell(`echo newer > ${ROOT}/d/made/file`);
+		await h3.shell('cd /var/lib/hekafs/bricks/*/ && find .glusterfs -samefile filled/made/file -delete');
+		await h1.shell(`echo newer > ${ROOT}/filled/made/file`);
 		await waitForSentinel(h1, 'healthy', false);
 		await cluster.waitUntilHealed();
-		t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/d/made/file'), 'newer\n');
+		t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/filled/made/file'), 'newer\n');
 	},
 );
 
-/** Runs a script in `d`, and returns the numbers that it prints. */
+/** Runs a script in `filled`, and returns the numbers that it prints. */
 const readNumbers = async (host: Host, script: string): Promise<number[]> =>
-	((await host.shell(`cd ${ROOT}/d && ${script}`)).match(/\d+/g) ?? []).map(Number);
+	((await host.shell(`cd ${ROOT}/filled && ${script}`)).match(/\d+/g) ?? []).map(Number);
 
 nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.shell(`rm -rf ${ROOT}/d && mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
+	await h1.shell(`rm -rf ${ROOT}/filled && mkdir ${ROOT}/filled && cd ${ROOT}/filled && touch $(seq 40)`);
 	await cluster.waitUntilHealed();
 	await h3.partition();
 	await waitForSentinel(h1, 'degraded', true);
@@ -65,14 +66,12 @@ nativeTest(NEEDS, 'removed files stay removed after a full disk while another se
 	// not show their outcome, because it may come from a mirror that lags.
 	const failed = await readNumbers(h1, 'for i in $(seq 10); do rm $i || echo $i; done');
 	t.log(`failed removals: ${failed.join()}`);
-	await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
-		what: 'h2 reports that its disk is full',
-	});
+	await waitForReason([h2], /is full/);
 	// h1 stays writable until it notices the stopped brick.
 	await waitForReasonLine(h1, 'no-quorum');
 	await freeDiskSpace(h2);
 	await waitForSentinel(h1, 'writable', true);
-	await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
+	await h1.shell(`cd ${ROOT}/filled && rm $(seq 21 40)`);
 	await h3.healNet();
 	await cluster.waitUntilHealed();
 	const remaining = await readNumbers(h1, 'ls -v');
@@ -84,8 +83,8 @@ nativeTest(NEEDS, 'removed files stay removed after a full disk while another se
 	// A full disk can also leave a name without a gfid, which the other bricks have since removed.
 	await fillDisk(h3);
 	await waitForSentinel(h1, 'degraded', true);
-	await h1.shell(`cd ${ROOT}/d && touch half && rm half`);
-	await h3.shell('cd /var/lib/hekafs/bricks/*/d && touch half');
+	await h1.shell(`cd ${ROOT}/filled && touch half && rm half`);
+	await h3.shell('cd /var/lib/hekafs/bricks/*/filled && touch half');
 	await freeDiskSpace(h3);
 	await cluster.waitUntilHealed();
 });

@@ -4,7 +4,7 @@ import {createAdmin} from '../support/cluster/admin.ts';
 import {ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {nativeTest, LAB} from '../support/requirements.ts';
+import {nativeTest, LAB, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {waitForMirrored, listQuarantined, runScrub, inBrick} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -12,7 +12,7 @@ import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const getCluster = sharedCluster(3, 3);
+const getCluster = sharedCluster(3);
 
 /** Lists the files of a node, including its brick's internal ones, that contain a text. */
 const findText = async (host: Host, text: string): Promise<string> =>
@@ -64,7 +64,7 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 	});
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'reaches a server that returns later, and loses no version of a concurrent writer',
 	async t => {

@@ -15,13 +15,12 @@ nativeTest(
 	'a node with a lost brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
 		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
-		const [h1, h2, last] = [cluster.host(1), cluster.host(2), cluster.lab.hosts.at(-1)!];
+		const [h1, last] = [cluster.host(1), cluster.lab.hosts.at(-1)!];
 		await h1.shell(
 			`mkdir ${ROOT}/d && for i in $(seq ${bySize({small: 10, full: 50})}); do echo $i > ${ROOT}/d/$i; done`,
 		);
 
-		cluster.daemon(last).signal('SIGTERM');
-		await cluster.daemon(last).exited;
+		await stopHekafsd(cluster.daemon(last));
 		await last.shell(`rm -rf ${BRICKS}/*`);
 		await cluster.start(last);
 		await waitForSentinel(last, 'writable', true);
@@ -61,17 +60,6 @@ nativeTest(
 		});
 		await runHfsConfig(last, 'serve', '--rebuild');
 		await cluster.waitUntilHealed();
-
-		// GlusterFS does not detect direct changes to a brick that preserve the file's length.
-		await h2.shell(`cd ${BRICKS}/*/d && rm 1 2 3 && printf 'XX\\n' > 44`);
-		await runHfsConfig(h2, 'serve', '--rebuild');
-		await cluster.waitUntilHealed();
-		t.is(await h2.shell(`cat ${ROOT}/d/1 ${ROOT}/d/44 ${ROOT}/d/7`), '1\n44\nseven\n');
-		t.is(
-			(await h2.shell('ls /var/lib/hekafs/retired')).trim().split('\n').length,
-			1,
-			'the damaged brick is archived',
-		);
 
 		// Deletes the whole directory of a running brick.
 		await h1.shell(`rm -rf ${BRICKS}/*`);

@@ -5,7 +5,10 @@
 import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {killAndRestart} from '../support/cluster/replacing.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const threeServers = sharedCluster(3);
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -19,6 +22,32 @@ const markDirty = async (host: Host, directory: string): Promise<unknown> =>
 const addStaleName = async (hosts: readonly Host[], file: string, name: string): Promise<void> => {
 	for (const host of hosts) await host.shell(`cd /var/lib/hekafs/bricks/*/d && ln ${file} ${name}`);
 };
+
+nativeTest(
+	NEEDS,
+	'retains a former name that another node has linked again, but no removed link',
+	async t => {
+		const cluster = await threeServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await h1.shell(
+			`mkdir ${ROOT}/links && cd ${ROOT}/links && touch f && for n in $(seq 12); do ln f $n; done`,
+		);
+		await h3.powerOff();
+		for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
+		// A heal skips some of these removals (GLUSTER.md G42).
+		await h1.shell(`rm ${ROOT}/links/[0-9]*`);
+		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
+		await h2.shell(`cd ${ROOT}/d && ln b a`);
+		await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
+		const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
+		for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
+		await cluster.boot(h3);
+		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+		for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
+		for (const host of [h1, h2, h3])
+			t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
+	},
+);
 
 nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
 	await using cluster = await Cluster.startServing(4, 3);
@@ -66,9 +95,7 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	await h4.shell(`rm ${ROOT}/d/last`);
 	await h4.powerOff();
 	for (const host of [h1, h2]) await markDirty(host, 'd');
-	await h3.powerOn();
-	await h3.startGlusterd();
-	await cluster.start(h3);
+	await cluster.boot(h3);
 	// GlusterFS first has to abandon a merge that it cannot finish, which takes about 20 s on an idle machine.
 	await waitUntilHealed();
 	for (const host of servers) {
@@ -85,35 +112,7 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
 });
 
-nativeTest(
-	NEEDS,
-	'retains a former name that another node has linked again, but no removed link',
-	async t => {
-		await using cluster = await Cluster.startServing(3, 3);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(
-			`mkdir ${ROOT}/links && cd ${ROOT}/links && touch f && for n in $(seq 12); do ln f $n; done`,
-		);
-		await h3.powerOff();
-		for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
-		// A heal skips some of these removals (GLUSTER.md G42).
-		await h1.shell(`rm ${ROOT}/links/[0-9]*`);
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
-		await h2.shell(`cd ${ROOT}/d && ln b a`);
-		await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
-		const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
-		for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
-		await h3.powerOn();
-		await h3.startGlusterd();
-		await cluster.start(h3);
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
-		for (const host of [h1, h2, h3])
-			t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
-	},
-);
-
-nativeTest(NEEDS, 'a write removes the former name of a rename that left no record', async t => {
+soakTest(NEEDS, 'a write removes the former name of a rename that left no record', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	// Only servers repair after heals, so on h2 nothing but the write can remove a name.
 	const [server, writer] = [cluster.host(1), cluster.host(2)];

@@ -1,12 +1,12 @@
 /** A heal that undoes an acknowledged write is reported, with the command that restores the file. */
 import {Cluster, ROOT, runHfsConfig, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
-import {nativeTest, LAB} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {inBrick} from '../support/cluster/scrub.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {AUTOMATIC_SCRUBS} from '../support/size.ts';
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'reports the files that a heal has set back, until they are restored or accepted',
 	async t => {

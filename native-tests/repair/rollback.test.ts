@@ -1,21 +1,27 @@
 /** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
 import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const STATE = '/var/lib/hekafs';
+const SNAPSHOT = '/srv/kept';
 
-const stop = async (cluster: Cluster, host: Host): Promise<void> => {
-	cluster.daemon(host).signal('SIGTERM');
-	await cluster.daemon(host).exited;
-};
 const takeSnapshot = async (host: Host): Promise<unknown> =>
-	host.shell(`rm -rf /srv/kept && cp -a ${STATE} /srv/kept`);
+	host.shell(`rm -rf ${SNAPSHOT} && cp -a ${STATE} ${SNAPSHOT}`);
 const restoreSnapshot = async (host: Host): Promise<unknown> =>
-	host.shell(`find ${STATE} -mindepth 1 -delete && cp -a /srv/kept/. ${STATE}`);
+	host.shell(`find ${STATE} -mindepth 1 -delete && cp -a ${SNAPSHOT}/. ${STATE}`);
+
+/** Reads the rollback stamp of the brick in a state directory. Both parts are 0 if the brick has none yet. */
+const readStamp = async (host: Host, state: string): Promise<[epoch: number, at: number]> => {
+	const text = await host.shell(
+		`getfattr --only-values -n trusted.hekafs.clock ${state}/bricks/*/.glusterfs || echo 0 0`,
+	);
+	return text.split(' ').map(Number) as [number, number];
+};
 
 /** Returns a server's rollback stamp as another node has recorded it. */
 const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number> => {
@@ -33,18 +39,19 @@ nativeTest(
 		const [h1, h2] = hosts as [Host, Host];
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 6); do echo old > $i; done`);
 		await cluster.waitForIdenticalBricks(hosts);
-		for (const host of hosts) await stop(cluster, host);
+		for (const host of hosts) await stopHekafsd(cluster.daemon(host));
 		await Promise.all(hosts.map(takeSnapshot));
 		await Promise.all(hosts.map(async host => cluster.start(host)));
 		await cluster.waitUntilHealed();
 
-		const before = await fetchRollbackStamp(h2, h1);
+		// h1 may learn of the stamp in the snapshot only now, so its present view is no baseline.
+		const [, before] = await readStamp(h2, SNAPSHOT);
 		await h1.shell(`cd ${ROOT}/d && rm 1 2 3 && echo new > 4 && mkdir ../later && echo new > ../later/5`);
 		await waitFor(async () => (await fetchRollbackStamp(h2, h1)) > before, {
 			intervalMs: 500,
 			what: 'the others know that the brick of h2 has changed',
 		});
-		await stop(cluster, h2);
+		await stopHekafsd(cluster.daemon(h2));
 		await restoreSnapshot(h2);
 		await cluster.start(h2);
 		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
@@ -60,7 +67,7 @@ nativeTest(
 		await cluster.waitUntilHealed();
 		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '3\nnew\nnew\n');
 
-		for (const host of hosts) await stop(cluster, host);
+		for (const host of hosts) await stopHekafsd(cluster.daemon(host));
 		await Promise.all(hosts.map(restoreSnapshot));
 		await Promise.all(hosts.map(async host => cluster.start(host)));
 		await cluster.waitUntilHealed();
@@ -70,7 +77,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a server that resumes from a snapshot does not hide the rollback with a new stamp',
 	async t => {
@@ -90,11 +97,8 @@ nativeTest(
 		const rule = ['ipproto', 'tcp', 'dport', '8080', 'prohibit'];
 		await h3.run(['ip', 'rule', 'add', ...rule]);
 		// h1 remembers a stamp that h3 wrote after the snapshot, and that is in neither its brick nor its memory.
-		await stop(cluster, h1);
-		const own = await h3.shell(
-			'getfattr --only-values -n trusted.hekafs.clock /var/lib/hekafs/bricks/*/.glusterfs',
-		);
-		const [epoch, at] = own.split(' ').map(Number) as [number, number];
+		await stopHekafsd(cluster.daemon(h1));
+		const [epoch, at] = await readStamp(h3, STATE);
 		const stored = JSON.parse(await h1.readFile(`${STATE}/brick-clocks.json`)) as object;
 		await h1.writeFile(
 			`${STATE}/brick-clocks.json`,

@@ -10,7 +10,7 @@ import {
 } from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {inBrick, listQuarantined, MIRROR, runScrub, waitForMirrored} from '../support/cluster/scrub.ts';
 import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -92,7 +92,7 @@ nativeTest(NEEDS, 'repairs contents, attributes, names and mirrors from the majo
 	);
 });
 
-nativeTest(NEEDS, 'reports no difference while files are being written', async t => {
+soakTest(NEEDS, 'reports no difference while files are being written', async t => {
 	const [, h1, h2, h3] = await getCluster(t);
 	const script = `mkdir ${ROOT}/$1 && cd ${ROOT}/$1 && echo started && i=0 && until [ -e /run/stop-writing ]; do
 		i=$((i + 1)); echo $i >>log; echo $i >new; chmod 6$((i % 8))0 new; mv new file; mkdir d; rmdir d; done`;
@@ -106,7 +106,7 @@ nativeTest(NEEDS, 'reports no difference while files are being written', async t
 	for (const writer of writers) t.is(await writer.exited, 0, writer.output());
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a backup refuses damaged content while a server is down, and repairs it otherwise',
 	async t => {
@@ -133,7 +133,6 @@ nativeTest(
 	},
 );
 
-// The last test, because it changes the server set.
 nativeTest(NEEDS, 'with two servers, checksums or the admin decide before a third is filled', async t => {
 	const [cluster, h1, h2, h3] = await getCluster(t);
 	// The history omits files above its limit.

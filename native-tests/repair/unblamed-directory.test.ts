@@ -1,8 +1,11 @@
 /** The self-heal daemon never completes heals of files whose parent directory blames no brick (GLUSTER.md G15). */
-import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+
+const threeServers = sharedCluster(3);
 
 /**
  * Files here are never looked up again, like old versions in the history. User files are looked up by every node's
@@ -22,7 +25,7 @@ nativeTest(
 	[...LAB, 'gluster'],
 	'heals missing files on a server that is not blamed for their directory',
 	async t => {
-		await using cluster = await Cluster.startServing(3);
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const {uuid} = (await fetchStatus(h3)).node;
 		await h1.shell(`cd ${IN_MOUNT} && mkdir d && echo old >d/replaced`);

@@ -13,7 +13,7 @@ import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {mountDisk, mountExt4Disk} from '../support/faults/loop-disk.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -110,7 +110,7 @@ print(*[attempt(*call) for call in [
 	t.is((await runScrub(h1)).oversized, undefined);
 });
 
-nativeTest([...NEEDS, 'xfs'], 'the limit is the same on ext4 and XFS, also when nodes race', async t => {
+soakTest([...NEEDS, 'xfs'], 'the limit is the same on ext4 and XFS, also when nodes race', async t => {
 	const {hosts} = (await onXfsAndExt4(t)).lab;
 	const rounds = bySize({small: 4, full: 10});
 	await inTree(
@@ -135,7 +135,7 @@ nativeTest([...NEEDS, 'xfs'], 'the limit is the same on ext4 and XFS, also when 
 	}
 });
 
-nativeTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and cause', async t => {
+soakTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and cause', async t => {
 	const cluster = await onXfsAndExt4(t);
 	const h1 = cluster.host(1);
 	await inTree(h1, 'touch stuck');
@@ -152,7 +152,7 @@ nativeTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and 
 	await cluster.waitUntilHealed();
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'serve refuses small ext4 blocks and oversized files, and a restore omits oversized attributes',
 	async t => {

@@ -1,10 +1,11 @@
 /** A client whose host names resolve to the wrong servers must not mistake one brick for another. */
 import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'swapped or duplicate addresses count as servers that are down, and lose nothing',
 	async t => {
@@ -17,8 +18,7 @@ nativeTest(
 				`${h2Address} h2\n${h3Address} h3\n${hosts.replaceAll(/^.* h[23]\n/gm, '')}`,
 			);
 			// Existing connections do not follow the new names.
-			cluster.daemon(h1).signal('SIGTERM');
-			await cluster.daemon(h1).exited;
+			await stopHekafsd(cluster.daemon(h1));
 			await cluster.start(h1);
 		};
 		const waitForReason = async (code: string, text: RegExp): Promise<unknown> =>
@@ -40,9 +40,7 @@ nativeTest(
 		await waitForReason('no-quorum', /1 of 3/);
 		await h3.powerOff();
 		t.not((await h1.exec(['sh', '-c', `echo three >${ROOT}/file`])).exitCode, 0);
-		await h3.powerOn();
-		await h3.startGlusterd();
-		await cluster.start(h3);
+		await cluster.boot(h3);
 
 		await h1.writeFile('/etc/hosts', hosts);
 		await cluster.waitUntilHealed();

@@ -7,7 +7,7 @@ import {join} from 'node:path';
 import {Cluster, runHfsConfig, ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/gluster/direct-mount.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'tcpdump'] as const;
@@ -81,7 +81,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a mistyped, expired or foreign token gives a clear error and changes nothing', async t => {
+soakTest(NEEDS, 'a mistyped, expired or foreign token gives a clear error and changes nothing', async t => {
 	await using cluster = await Cluster.up(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const checkJoinRefused = async (host: Host, token: string, message: RegExp): Promise<void> => {

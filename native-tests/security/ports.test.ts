@@ -5,7 +5,7 @@ import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {asNobody} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
@@ -23,7 +23,7 @@ for (const [port, name, reason] of [
 	[8080, 'hekafsd', 'port-in-use'],
 	[24_100, 'glusterfsd', 'brick-down'],
 ] as const)
-	nativeTest(
+	soakTest(
 		[...LAB, 'gluster'],
 		`mounts while a user holds port ${port}, names the process, and recovers`,
 		async t => {

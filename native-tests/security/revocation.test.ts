@@ -11,11 +11,10 @@ import {
 } from '../support/cluster/cluster.ts';
 import {readNodeKey, mountDirectly, fetchPeerStatusCode} from '../support/gluster/direct-mount.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type WriterReport} from '../support/clients/writer.ts';
+import {checkWritersUndisturbed} from '../support/clients/run-writers.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServersAndOneClient = sharedCluster(4, 3);
@@ -31,19 +30,8 @@ const checkUndisturbed = async (
 	host: Host,
 	action: () => Promise<void>,
 ): Promise<void> => {
-	const name = `w${t.title.length}`;
 	const before = (await listBrickConnections(host)).split('\n');
-	await host.writeFile('/run/rest-writing', '');
-	const writer = host.exec(['node', writerPath, ROOT, name, `/run/stop-${name}`], {
-		timeoutMs: WRITER_LIMIT_MS,
-	});
-	try {
-		await waitFor(async () => host.exists(`${ROOT}/log-${name}`), {what: 'the writer has started'});
-		await action();
-	} finally {
-		await host.writeFile(`/run/stop-${name}`, '');
-	}
-	t.like(JSON.parse((await writer).stdout) as WriterReport, {failures: [], lost: [], duplicates: 0});
+	await checkWritersUndisturbed(t, [host], action);
 	const after = (await listBrickConnections(host)).split('\n');
 	// The mount and the self-heal daemon have three connections each.
 	t.true(before.length > 6);
@@ -117,7 +105,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'rotation disturbs no writer and cuts off a stolen key; a node that was off for all of it catches up',
 	async t => {
@@ -140,9 +128,7 @@ nativeTest(
 		t.regex(await runHfsConfig(h1, 'remove', 'h3'), /Removed h3[^]*Not reached: h4/);
 		t.is((await fetchStatus(h1)).set?.servers.length, 2);
 		await waitForRevocation(h3, 'removed');
-		await h4.powerOn();
-		await h4.startGlusterd();
-		await cluster.start(h4);
+		await cluster.boot(h4);
 		await waitForSentinel(h4, 'healthy', true);
 		await h4.writeFile(`${ROOT}/caught-up`, '');
 		t.is(await fetchPeerStatusCode(h3, h4, await readNodeKey(h3)), '401');

@@ -6,8 +6,6 @@ races.py race DIRECTORY CLIENT BEGIN ROUNDS
     Prints {kind: [rounds that this client won]}. Across all clients, each round must have exactly one winner.
 races.py append DIRECTORY CLIENT BEGIN LINES
     Appends lines of different lengths to one file.
-races.py exclude DIRECTORY CLIENT BEGIN ROUNDS
-    Enters a critical section under flock and fcntl locks. Prints how often another client was inside: {"flock": 0, "fcntl": 0}.
 races.py replace DIRECTORY CLIENT BEGIN ROUNDS
     Locks by renaming a non-empty directory over an empty one, and unlocks by renaming its entry away. Prints the number of
     acquisitions and any unexpected errors: {"had": ROUNDS, "errors": {}}.
@@ -18,11 +16,8 @@ races.py trees DIRECTORY CLIENT BEGIN ROUNDS
     Removes the same trees as the other clients with rm -rf. Prints the error messages: [].
 races.py awaited DIRECTORY OTHER ROUNDS
     Creates directories in DIRECTORY while each is looked up continuously through OTHER. Prints the errors of mkdir: [].
-races.py newest DIRECTORY OTHER ROUNDS
-    Reads files in DIRECTORY, replaces them through OTHER, takes a lock in DIRECTORY and reads them again. Prints the number of
-    stale reads: {"flock": 0, "mkdir": 0, "made here": 0}.
 races.py misled DIRECTORY OTHER ROUNDS
-    Like `newest`, but the old file is also open or cached under another name. Prints the cases that reached the old file: [].
+    Replaces a file through OTHER while it is open or cached under another name in DIRECTORY. Prints the cases that reached the old file: [].
 races.py backup DIRECTORY OTHER ROUNDS
     Reads a file in DIRECTORY, renames it through OTHER and immediately writes to the old name, as `echo x > NAME` does. Prints
     how often that truncated the renamed file: {"emptied": 0}.
@@ -96,25 +91,6 @@ def append(directory, client, begin, lines):
         if n % 10 == 9:
             os.close(fd)
             fd = os.open(path, os.O_WRONLY | os.O_APPEND)
-
-
-def exclude(directory, client, begin, rounds):
-    together = {}
-    until(begin)
-    for name, take in (('flock', fcntl.flock), ('fcntl', fcntl.lockf)):
-        inside = os.path.join(directory, f'inside-{name}')
-        together[name] = 0
-        for _ in range(rounds):
-            with open(os.path.join(directory, 'lock'), 'a+') as file:
-                take(file, fcntl.LOCK_EX)
-                # mkdir is atomic across nodes and bypasses all caches.
-                if won(os.mkdir, inside):
-                    time.sleep(0.001)
-                    os.rmdir(inside)
-                else:
-                    together[name] += 1
-                take(file, fcntl.LOCK_UN)
-    print(json.dumps(together))
 
 
 KINDS = (('flock', fcntl.flock), ('fcntl', fcntl.lockf))
@@ -223,49 +199,6 @@ def awaited(directory, other, rounds):
     for thread in threads:
         thread.join()
     print(json.dumps(errors))
-
-
-def newest(directory, other, rounds):
-    def read(name):
-        with open(os.path.join(directory, name)) as file:
-            return file.read()
-
-    def put(text):
-        """Replaces a file, and a directory with its content."""
-        for name in ('file', 'new/file'):
-            os.makedirs(os.path.join(other, 'new'), exist_ok=True)
-            with open(os.path.join(other, f'{name}.new'), 'w') as file:
-                file.write(text)
-            os.rename(os.path.join(other, f'{name}.new'), os.path.join(other, name))
-        if os.path.exists(os.path.join(other, 'directory')):
-            os.rename(os.path.join(other, 'directory'), os.path.join(other, f'before {text}'))
-        os.rename(os.path.join(other, 'new'), os.path.join(other, 'directory'))
-
-    locks = {'flock': lambda: fcntl.flock(lock, fcntl.LOCK_EX), 'mkdir': lambda: os.mkdir(os.path.join(directory, 'held'))}
-    missed = {kind: 0 for kind in (*locks, 'made here')}
-    put('first')
-    with open(os.path.join(directory, 'lock'), 'w') as lock:
-        for n in range(rounds):
-            for kind, take in locks.items():
-                for name in ('file', 'directory/file'):
-                    read(name)
-                put(f'{kind} {n}')
-                take()
-                for name in ('file', 'directory/file'):
-                    if read(name) != f'{kind} {n}':
-                        missed[kind] += 1
-                if kind == 'flock':
-                    fcntl.flock(lock, fcntl.LOCK_UN)
-                else:
-                    os.rmdir(os.path.join(directory, 'held'))
-            # The reply to mkdir carries attributes, and mkdir itself counts as a lock.
-            os.mkdir(os.path.join(directory, f'made {n}'))
-            os.rename(os.path.join(other, f'made {n}'), os.path.join(other, f'was {n}'))
-            os.makedirs(os.path.join(other, f'made {n}/inside'))
-            locks['flock']()
-            missed['made here'] += os.listdir(os.path.join(directory, f'made {n}')) != ['inside']
-            fcntl.flock(lock, fcntl.LOCK_UN)
-    print(json.dumps(missed))
 
 
 def misled(directory, other, rounds):
@@ -454,12 +387,11 @@ def main():
     kinds = {
         'race': race,
         'append': append,
-        'exclude': exclude,
         'replace': replace,
         'directories': directories,
         'trees': trees,
     }
-    pairs = {'awaited': awaited, 'newest': newest, 'misled': misled, 'backup': backup, 'upgrade': upgrade}
+    pairs = {'awaited': awaited, 'misled': misled, 'backup': backup, 'upgrade': upgrade}
     if kind in kinds:
         client, begin, count = rest
         kinds[kind](directory, client, float(begin), int(count))

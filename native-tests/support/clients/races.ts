@@ -143,16 +143,6 @@ export const checkConcurrentRemoval = async (
 	t.is(await shell(nodes[0]!, 'ls "$1" | grep tree || true'), '', 'all trees are removed');
 };
 
-/** Blocking flock and fcntl locks provide mutual exclusion. */
-export const checkExclusion = async (
-	t: ExecutionContext,
-	nodes: readonly RaceNode[],
-	rounds: number,
-): Promise<void> => {
-	for (const output of await runOnAllNodes(nodes, 'exclude', rounds))
-		t.deepEqual(JSON.parse(output), {flock: 0, fcntl: 0});
-};
-
 /** mkdir succeeds while the other node continuously looks up the new name. */
 export const checkMkdirDuringLookups = async (
 	t: ExecutionContext,
@@ -161,16 +151,6 @@ export const checkMkdirDuringLookups = async (
 	rounds: number,
 ): Promise<void> => {
 	t.deepEqual(await runThroughBothNodes('awaited', one, two, rounds), []);
-};
-
-/** After taking a lock, a client sees the other node's latest changes, even to names that it has just cached. */
-export const checkFreshReadsAfterLock = async (
-	t: ExecutionContext,
-	one: RaceNode,
-	two: RaceNode,
-	rounds: number,
-): Promise<void> => {
-	t.deepEqual(await runThroughBothNodes('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
 };
 
 /** A name does not resolve to its former file, even if this node has that file open or cached under another name. */

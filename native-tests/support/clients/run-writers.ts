@@ -1,4 +1,5 @@
 /** Runs the writer (writer.ts) on lab hosts while a test injects a fault. */
+import {type ExecutionContext} from 'ava';
 import {ROOT} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../programs.ts';
@@ -48,4 +49,17 @@ export const runWriters = async (
 		// Cast: writer.ts prints its report.
 		return JSON.parse(stdout) as WriterReport;
 	});
+};
+
+/** Runs an action beside throttled writers on these hosts, and asserts that no write fails, is lost or is repeated. */
+export const checkWritersUndisturbed = async (
+	t: ExecutionContext,
+	hosts: readonly Host[],
+	action: () => Promise<void>,
+): Promise<void> => {
+	const reports = await runWriters(hosts, async throttle => {
+		await throttle();
+		await action();
+	});
+	for (const report of reports) t.deepEqual([report.failures, report.lost, report.duplicates], [[], [], 0]);
 };

@@ -35,14 +35,12 @@ export interface AdminLab extends AsyncDisposable {
 }
 
 /**
- * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them. Call once per
- * host.
+ * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them.
  * @param build The directory on the host that contains `dist/bin`.
  */
 export const createAdmin = async (host: Host, build = repositoryPath): Promise<Admin> => {
 	const machinePath = (path: string): string => join(host.directory, path);
-	await mkdir(machinePath(BIN));
-	await mkdir(machinePath(HOME));
+	for (const path of [BIN, HOME]) await mkdir(machinePath(path), {recursive: true});
 	for (const [name, program] of Object.entries({hekafsd: 'hekafsd.js', hfs_config: 'hfs-config.js'})) {
 		const text = `#!/bin/sh\nexec "${process.execPath}" "${join(build, 'dist/bin', program)}" "$@"\n`;
 		await writeFile(machinePath(join(BIN, name)), text, {mode: 0o755});

@@ -1,7 +1,7 @@
 /** Helpers for tests of machines that were cloned, moved or reset: they run the printed advice and compare trees. */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../../src/cli/doctor/finding.ts';
-import {type Admin, createAdmin} from './admin.ts';
+import {createAdmin} from './admin.ts';
 import {type Cluster, fetchStatus, ROOT, SENTINELS, waitForCompleteMirror} from './cluster.ts';
 import {runDoctor} from './doctor.ts';
 import {readDocumentedCommands} from '../documents/documented.ts';
@@ -10,17 +10,9 @@ import {countConnectedPeers} from '../lab/lab.ts';
 import {checkCommands} from '../documents/run-documented.ts';
 import {waitFor} from '../wait-for.ts';
 
-const admins = new WeakMap<Host, Promise<Admin>>();
-
-/** Returns the host's root shell, which is created on first use. */
-export const getAdmin = async (host: Host): Promise<Admin> => {
-	if (!admins.has(host)) admins.set(host, createAdmin(host));
-	return admins.get(host)!;
-};
-
 /** Runs a command line as root, asserts that it succeeds, and returns its standard output. */
 export const runAsAdmin = async (t: ExecutionContext, host: Host, command: string): Promise<string> => {
-	const {exitCode, stdout, stderr} = await (await getAdmin(host)).bash(command);
+	const {exitCode, stdout, stderr} = await (await createAdmin(host)).bash(command);
 	t.is(exitCode, 0, `${host.name}# ${command}\n${stdout}${stderr}`);
 	return stdout;
 };
@@ -36,7 +28,7 @@ export const followSection = async (
 	substitute: (text: string) => string = text => text,
 ): Promise<void> => {
 	const shells = new Map(
-		await Promise.all(lab.hosts.map(async host => [host.name, await getAdmin(host)] as const)),
+		await Promise.all(lab.hosts.map(async host => [host.name, await createAdmin(host)] as const)),
 	);
 	const commands = readDocumentedCommands(path)
 		.filter(command => command.heading === heading)

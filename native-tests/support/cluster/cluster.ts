@@ -1,4 +1,6 @@
 /** A lab cluster with real glusterd and hekafsd processes, and helpers to query its state. */
+import assert from 'node:assert/strict';
+import {execFileSync} from 'node:child_process';
 import {existsSync} from 'node:fs';
 import {resolve} from 'node:path';
 import {queryControl} from '../../../src/cluster/api/control-client.ts';
@@ -14,6 +16,8 @@ import {DEFAULT_TIMEOUT_MS, waitFor} from '../wait-for.ts';
 
 export const ROOT = '/etc/hekafs';
 export const SENTINELS = `${ROOT}/.hekafs`;
+/** The directory of pause points (src/system/util/pause-point.ts) on each host. */
+export const PAUSE_DIRECTORY = '/run/pause';
 
 /** The fields of `hfs_config status --json` that tests use. */
 export interface Status {
@@ -89,6 +93,21 @@ export const waitForSentinel = async (
 };
 
 /**
+ * Waits until `.hekafs/reason` matches a pattern on each of these hosts.
+ * @throws Error with the last content on timeout.
+ */
+export const waitForReason = async (hosts: readonly Host[], pattern: RegExp): Promise<void> => {
+	for (const host of hosts)
+		await waitFor(
+			async () => {
+				assert.match(await host.readFile(`${SENTINELS}/reason`), pattern);
+				return true;
+			},
+			{what: `the reason on ${host.name} matches`},
+		);
+};
+
+/**
  * Runs `hfs_config` on a host and returns its standard output.
  * @throws Error with the output if the exit code is not 0.
  */
@@ -146,17 +165,28 @@ export interface ClusterOptions {
 	readonly env?: Readonly<Record<string, string>>;
 	/** Further environment variables for the hekafsd of single hosts, by host name. */
 	readonly hostEnv?: Readonly<Record<string, Readonly<Record<string, string>>>>;
+	/**
+	 * Whether hekafsd runs as its unit starts it: without settings for tests, and in a session of its own. The test file
+	 * must be in `AS_SHIPPED` (runner/tiers.ts).
+	 */
+	readonly isAsShipped?: boolean;
 	/** As in `HekafsdOptions`. */
 	readonly hasOwnSession?: boolean;
 	/** As in `LabOptions`; default true. */
 	readonly glusterd?: LabOptions['glusterd'];
 	/** As in `LabOptions`. */
 	readonly build?: LabOptions['build'];
-	/** Whether `startServing` must bootstrap the cluster instead of booting an image. */
+	/** Whether `startServing` must bootstrap the cluster instead of booting an image, which pays off only if it is reused. */
 	readonly isFresh?: boolean;
 	/** Called before each start of a host's hekafsd, and before an image is restored. */
 	readonly beforeStart?: (host: Host) => Promise<void>;
 }
+
+/** Throws unless this process, and so each one that it starts, has the default scheduling policy and allocator. */
+const assertUntuned = (): void => {
+	assert.match(execFileSync('chrt', ['--pid', String(process.pid)], {encoding: 'utf8'}), /SCHED_OTHER/);
+	assert.equal(process.env['GLIBC_TUNABLES'], undefined);
+};
 
 /** Starting a hundred daemons at once on two CPUs would exceed the startup timeout. */
 const START_BATCH_SIZE = 10;
@@ -167,6 +197,8 @@ export class Cluster implements AsyncDisposable {
 	readonly #options: ClusterOptions;
 	/** Every daemon started so far, by host name. The last one is the current one. */
 	readonly #daemons = new Map<string, HostProcess[]>();
+	/** The length of each daemon's output at `discardOutput`. */
+	readonly #discarded = new Map<HostProcess, number>();
 
 	private constructor(lab: Lab, options: ClusterOptions) {
 		this.lab = lab;
@@ -264,12 +296,23 @@ export class Cluster implements AsyncDisposable {
 	/** Starts hekafsd on a host and waits until it has mounted. It inherits DEBUG. */
 	async start(host: Host): Promise<void> {
 		await this.#options.beforeStart?.(host);
-		const {env, hostEnv, hasOwnSession = false} = this.#options;
+		const {env, hostEnv, isAsShipped = false, hasOwnSession = isAsShipped} = this.#options;
+		if (isAsShipped) assertUntuned();
+		const testEnv = isAsShipped ? {} : {...TEST_TIMING, HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY};
 		const daemon = await host.startHekafsd({
-			env: {...TEST_TIMING, ...env, ...hostEnv?.[host.name]},
+			env: {...testEnv, ...env, ...hostEnv?.[host.name]},
 			hasOwnSession,
 		});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
+	}
+
+	/** Powers hosts on, and starts their glusterd. Then starts each hekafsd at the same time. */
+	async boot(...hosts: readonly Host[]): Promise<void> {
+		for (const host of hosts) {
+			await host.powerOn();
+			await host.startGlusterd();
+		}
+		await Promise.all(hosts.map(async host => this.start(host)));
 	}
 
 	/**
@@ -282,9 +325,16 @@ export class Cluster implements AsyncDisposable {
 		return daemon;
 	}
 
-	/** Returns the combined output of every hekafsd that was started on a host. */
+	/** Returns the combined output of every hekafsd that was started on a host, since `discardOutput`. */
 	readDaemonOutput(host: Host): string {
-		return (this.#daemons.get(host.name) ?? []).map(daemon => daemon.output()).join('');
+		const daemons = this.#daemons.get(host.name) ?? [];
+		return daemons.map(daemon => daemon.output().slice(this.#discarded.get(daemon))).join('');
+	}
+
+	/** Hides the output so far from `readDaemonOutput`, so that a test does not find the lines of an earlier one. */
+	discardOutput(): void {
+		for (const daemon of [...this.#daemons.values()].flat())
+			this.#discarded.set(daemon, daemon.output().length);
 	}
 
 	/** Waits until the bricks of these hosts have identical content. */

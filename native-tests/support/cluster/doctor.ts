@@ -1,5 +1,5 @@
 /** Runs `hfs_config doctor` on a host of the lab. */
-import {type Diagnosis} from '../../../src/cli/doctor/diagnose.ts';
+import {type DiagnosisJson} from '../../../src/cli/inspect/doctor.ts';
 import {type Host} from '../lab/lab-host.ts';
 
 /** Longer than the doctor's own limit of 90 s. */
@@ -9,8 +9,8 @@ const TIMEOUT_MS = 150_000;
  * Runs `hfs_config doctor --json` on a host and returns the parsed diagnosis.
  * @throws Error if the command prints nothing.
  */
-export const runDoctor = async (host: Host): Promise<Omit<Diagnosis, 'applicable' | 'passed'>> => {
+export const runDoctor = async (host: Host): Promise<DiagnosisJson> => {
 	const {stdout, stderr} = await host.hfs(['doctor', '--json'], {timeoutMs: TIMEOUT_MS});
 	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);
-	return JSON.parse(stdout) as Diagnosis;
+	return JSON.parse(stdout) as DiagnosisJson;
 };

@@ -1,7 +1,7 @@
 /** Helpers for the tests of `hfs_config recover`: a varied tree, its listing, and the commands that remedies name. */
 import {type ExecutionContext} from 'ava';
 import {type Admin} from './admin.ts';
-import {type Cluster, ROOT, SENTINELS, waitForCompleteMirror} from './cluster.ts';
+import {ROOT, SENTINELS, waitForCompleteMirror} from './cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {waitFor} from '../wait-for.ts';
 
@@ -62,15 +62,6 @@ export const runConfirmed = async (t: ExecutionContext, admin: Admin, command: s
 	const {exitCode, stdout} = await admin.bash(`echo recover | script -qec '${command}' /dev/null`);
 	t.is(exitCode, 0, `${admin.host.name}# ${command}\n${stdout}`);
 	return stdout;
-};
-
-/** Powers hosts on, and starts their daemons at the same time. */
-export const bootTogether = async (cluster: Cluster, hosts: readonly Host[]): Promise<void> => {
-	for (const host of hosts) {
-		await host.powerOn();
-		await host.startGlusterd();
-	}
-	await Promise.all(hosts.map(async host => cluster.start(host)));
 };
 
 /** Lists the kinds of the directories in a host's archive, sorted. */

@@ -1,14 +1,13 @@
 /** Numbered releases of a directory for `hfs_config apply`, and commits that pause at a step. */
 import {type PausePoint} from '../../../src/system/util/pause-point.ts';
-import {PAUSE_DIRECTORY} from '../../crash/crash-lab.ts';
+
 import {type Host} from '../lab/lab-host.ts';
 import {waitFor} from '../wait-for.ts';
-import {ROOT} from './cluster.ts';
+import {ROOT, PAUSE_DIRECTORY} from './cluster.ts';
 
 export const RELEASE_SOURCE = '/srv/release';
 export const RELEASE_TARGET = `${ROOT}/app`;
 export const APPLY_RELEASE = ['apply', RELEASE_SOURCE, RELEASE_TARGET, '--delete', '--perms', '--yes'];
-export const PAUSABLE = {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}};
 
 /** Lists the entries of a release with their modes and contents. */
 export const listRelease = async (host: Host, directory = RELEASE_TARGET): Promise<string> =>
@@ -27,7 +26,7 @@ export const writeRelease = async (host: Host, number: number): Promise<string> 
 	return listRelease(host, RELEASE_SOURCE);
 };
 
-/** Starts a command on a host with `PAUSABLE`, and waits until its transaction has paused. */
+/** Starts a command on a host, and waits until its transaction has paused. */
 export const pauseCommit = async (host: Host, point: PausePoint, args = APPLY_RELEASE) => {
 	await host.shell(`mkdir -p ${PAUSE_DIRECTORY} && cd ${PAUSE_DIRECTORY} && rm -f * && echo ${point} >at`);
 	const ended = host.hfs(args, {timeoutMs: 120_000});

@@ -1,8 +1,9 @@
-/** Shares one cluster among the tests of a file, because a bootstrap takes as long as most tests. */
+/** Shares a cluster among consecutive tests that need the same shape, also across the files of a suite (runner/tiers.ts). */
+import {isDeepStrictEqual} from 'node:util';
 import test, {type ExecutionContext} from 'ava';
-import {Cluster, waitForSentinel} from './cluster.ts';
+import {Cluster, type ClusterOptions, fetchStatus, waitForSentinel} from './cluster.ts';
 
-/** At most one cluster runs per test file, because an idle cluster also uses CPU time. */
+/** At most one cluster runs per process, because an idle cluster also uses CPU time. */
 let current: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
 
 /** Number of lines shown from each daemon's log if a test fails. */
@@ -13,28 +14,33 @@ const destroyCurrent = async (): Promise<void> => {
 	current = undefined;
 	await previous?.cluster[Symbol.asyncDispose]();
 };
+test.after.always(destroyCurrent);
+
+const fetchEpoch = async (cluster: Cluster): Promise<unknown> =>
+	(await fetchStatus(cluster.host(1))).set?.epoch;
 
 /**
- * Declares a shared cluster. Call it at the top level of a test file, and keep the tests that use it adjacent.
- * Each test but the last must leave the server set unchanged, all nodes connected and no client running. If it fails or
- * leaves a node powered off, the next test gets a new cluster.
- * @param shape The arguments of `Cluster.startServing`.
+ * Declares a shared cluster, with the arguments of `Cluster.startServing`. A test uses names of its own in the tree, and
+ * leaves all nodes connected and no client running. If it fails, changes the server set or leaves a hekafsd stopped, the
+ * next test gets a new cluster, so such tests belong last.
  * @returns A function that returns the cluster once all its nodes are healthy.
  */
-export const sharedCluster = (
-	...shape: Parameters<typeof Cluster.startServing>
-): ((t: ExecutionContext) => Promise<Cluster>) => {
-	test.after.always(destroyCurrent);
-	return async t => {
-		if (current?.shape !== shape) await destroyCurrent();
+export const sharedCluster =
+	(count: number, servers = count, options: ClusterOptions = {}) =>
+	async (t: ExecutionContext): Promise<Cluster> => {
+		const shape = [count, servers, options] as const;
+		if (!isDeepStrictEqual(current?.shape, shape)) await destroyCurrent();
 		const {cluster} = (current ??= {shape, cluster: await Cluster.startServing(...shape)});
 		const {hosts} = cluster.lab;
-		t.teardown(() => {
+		const initial: {epoch?: unknown} = {};
+		t.teardown(async () => {
 			for (const host of t.passed ? [] : hosts)
 				t.log(host.name, cluster.readDaemonOutput(host).split('\n').slice(-LOGGED_LINES).join('\n'));
+			const isRunning = hosts.every(host => host.isOn() && cluster.daemon(host).running());
+			if (t.passed && isRunning && (await fetchEpoch(cluster)) === initial.epoch) cluster.discardOutput();
+			else await destroyCurrent();
 		});
-		t.teardown(async () => (t.passed && hosts.every(host => host.isOn()) ? undefined : destroyCurrent()));
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+		initial.epoch = await fetchEpoch(cluster);
 		return cluster;
 	};
-};

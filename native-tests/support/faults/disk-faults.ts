@@ -54,7 +54,5 @@ export const makeDiskFail = async (host: Host): Promise<void> => {
 /** Cuts the host's power and starts it again, which mounts its disk afresh. */
 export const rebootHost = async (cluster: Cluster, host: Host): Promise<void> => {
 	await cutPower([host]);
-	await host.powerOn();
-	await host.startGlusterd();
-	await cluster.start(host);
+	await cluster.boot(host);
 };

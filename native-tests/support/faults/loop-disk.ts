@@ -70,11 +70,7 @@ export const restorePower = async (
 	hosts: readonly Host[],
 	onHealthy: (host: Host) => Promise<void> = async () => Promise.resolve(),
 ): Promise<void> => {
-	for (const host of hosts) {
-		await host.powerOn();
-		await host.startGlusterd();
-	}
-	await Promise.all(hosts.map(async host => cluster.start(host)));
+	await cluster.boot(...hosts);
 	await Promise.all(
 		cluster.lab.hosts.map(async host => {
 			await waitForSentinel(host, 'healthy', true);

@@ -14,7 +14,7 @@ export interface ClusterDirectory extends OverlayShell {
 	readonly directory: string;
 }
 
-const replicated = sharedCluster(bySize({small: 2, full: 3}));
+const replicated = sharedCluster(3);
 /** A single server has the same translators, including AFR, and needs less CPU time. */
 const singleClientCluster = bySize({small: sharedCluster(1), full: replicated});
 let directories = 0;

@@ -92,7 +92,7 @@ export const formatDiagnosis = (diagnosis: Diagnosis, paint: Paint, width: numbe
 		'',
 	].join('\n');
 
-interface DiagnosisJson {
+export interface DiagnosisJson {
 	readonly format: 1;
 	readonly time: string;
 	readonly node: {readonly uuid: string | null; readonly hostname: string};

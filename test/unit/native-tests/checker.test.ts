@@ -1,10 +1,10 @@
 /** Unit tests of the consistency checker (`npm run test:consistency`): it must reject ledgers with planted violations. */
 import test from 'ava';
-import {listShortfalls} from './coverage.ts';
-import {type Ledgers, type Operation, parseLedger, type Tree} from './ledger.ts';
-import {checkRegisterReads, type Restart} from './register-reads.ts';
-import {findViolations} from './violations.ts';
-import {CYCLE_MS} from './workload.ts';
+import {listShortfalls} from '../../../native-tests/checker/coverage.ts';
+import {type Ledgers, type Operation, parseLedger, type Tree} from '../../../native-tests/checker/ledger.ts';
+import {checkRegisterReads, type Restart} from '../../../native-tests/checker/register-reads.ts';
+import {findViolations} from '../../../native-tests/checker/violations.ts';
+import {CYCLE_MS} from '../../../native-tests/checker/workload.ts';
 
 const LEDGERS: Readonly<Record<string, string>> = {
 	h1: `? set h1 1
