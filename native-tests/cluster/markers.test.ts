@@ -2,7 +2,7 @@
 import {MARKER_CACHE_MS} from '../../src/heal/metadata.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, SENTINELS, fetchStatus, waitForSentinel, runHfsConfig} from '../support/cluster/cluster.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {MANUAL_MOUNT, mountManually} from '../support/cluster/manual-mount.ts';
 
@@ -52,6 +52,7 @@ nativeTest(
 					{what: `the reason on ${host.name} names ${code}`},
 				);
 			}
+			t.regex(await runHfsConfig(h1, 'plan'), new RegExp(`^${code}: `, 'm'));
 			await measurePropagation(restore, true);
 		};
 		const markers = `${MANUAL_MOUNT}/.hekafs/markers`;

@@ -1,5 +1,6 @@
 /** Tests `hfs_config backup` and whole-tree `restore` through a real daemon, including every refusal. */
 import {spawn} from 'node:child_process';
+import {once} from 'node:events';
 import {existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
@@ -248,6 +249,26 @@ nativeTest(
 		}
 	},
 );
+
+nativeTest(NEEDS, 'a backup waits for a file that is being rewritten', async t => {
+	await using daemon = await startPopulatedDaemon(t);
+	const writer = spawn('sh', [
+		'-c',
+		'while :; do { sleep 0.2; echo first; echo last; } >"$1"/busy; echo; done',
+		'sh',
+		daemon.mountpoint,
+	]);
+	try {
+		const file = path.join(daemon.directory, 'busy.tar.zst');
+		await once(writer.stdout, 'data');
+		const backup = await daemon.hfs('backup', file, '--json');
+		t.is(backup.exitCode, 0, backup.stderr);
+		t.like(JSON.parse(backup.stdout), {consistent: true});
+		t.is((await daemon.exec(['tar', '-xOf', file, './busy'])).stdout, 'first\nlast\n');
+	} finally {
+		writer.kill('SIGKILL');
+	}
+});
 
 nativeTest(
 	NEEDS,

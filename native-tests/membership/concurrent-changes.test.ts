@@ -73,15 +73,6 @@ soakTest(NEEDS, 'concurrent serve and retire commands are serialized', async t =
 	const [h1, h2, h3] = cluster.lab.hosts as [Host, Host, Host];
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
 
-	// A live node cannot be retired by another node.
-	for (const [host, other] of [
-		[h1, h2],
-		[h2, h1],
-	] as const) {
-		const refused = await host.hfs(['retire', other.name], CHANGE);
-		t.is(refused.exitCode, REFUSED);
-		t.regex(refused.stderr, /is alive .*\n.*Run `hfs_config retire` on that node/);
-	}
 	await runConcurrently(t, [
 		[h3, 'serve'],
 		[h2, 'retire'],

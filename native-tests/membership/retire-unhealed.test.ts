@@ -44,6 +44,9 @@ nativeTest(
 			`mkdir ${ROOT}/d; cd ${ROOT}/d; for n in a b c; do echo old | tee changed-$n >removed-$n; done`,
 		);
 
+		const refused = await h2.hfs(['retire', 'h3']);
+		t.is(refused.exitCode, 6);
+		t.regex(refused.stderr, /is alive .*\n.*Run `hfs_config retire` on that node/);
 		await leaveUnhealed(cluster, 'a');
 		await h2.shell(buildChangeScript('b'));
 		await h2.shell(`mkdir ${PAUSE_DIRECTORY}; echo ${AFTER_HEAL} >${PAUSE_DIRECTORY}/at`);

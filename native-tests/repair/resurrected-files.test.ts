@@ -2,13 +2,15 @@
  * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (GLUSTER.md G19,
  * G20).
  */
-import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const threeServers = sharedCluster(3);
+const fourNodes = sharedCluster(4, 3);
+const serverAndClient = sharedCluster(2, 1);
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -50,7 +52,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
-	await using cluster = await Cluster.startServing(4, 3);
+	const cluster = await fourNodes(t);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 	const servers = [h1, h2, h3];
 	await h1.shell(`mkdir -p ${ROOT}/d/sub && cd ${ROOT}/d && touch removed unwritten last kept sub/file`);
@@ -113,7 +115,7 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 });
 
 soakTest(NEEDS, 'a write removes the former name of a rename that left no record', async t => {
-	await using cluster = await Cluster.startServing(2, 1);
+	const cluster = await serverAndClient(t);
 	// Only servers repair after heals, so on h2 nothing but the write can remove a name.
 	const [server, writer] = [cluster.host(1), cluster.host(2)];
 	const writes = {f: 'echo 2 >f.new', g: 'echo 2 >>g.new'};

@@ -1,7 +1,7 @@
 /** Selects the tests that a change can affect, for `./run-tests changed`. */
 import {execFileSync} from 'node:child_process';
 import {readFileSync} from 'node:fs';
-import {basename} from 'node:path';
+import {dirname, join} from 'node:path';
 import {isNative, listFiles, listTestFiles, toName} from './test-files.ts';
 
 const READS = 'cluster/coherence cluster/scopes cluster/differential cluster/request-budgets';
@@ -14,13 +14,17 @@ const CHANGES_OF_SET = 'membership/growth membership/concurrent-changes membersh
  */
 export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/cli/': 'commands/guides commands/man-pages commands/support-bundle daemon/bad-input',
-	'src/cli/doctor/': 'commands/doctor commands/support-bundle membership/odd-members security/ports',
-	'src/cli/files/': 'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge',
+	'src/cli/doctor/':
+		'commands/doctor commands/support-bundle membership/odd-members membership/replaced security/ports cluster/btrfs',
+	'src/cli/files/':
+		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge cluster/apply cluster/undo cluster/backup crash/commit',
+	'src/cli/inspect/':
+		'commands/doctor commands/support-bundle cluster/locks cluster/single-server daemon/lifecycle',
 	'src/cli/members/':
 		'security/ membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/cli/plugins/': 'daemon/hooks daemon/validators',
 	'src/cli/maintain/': 'commands/guides repair/scrub repair/split-brain cluster/markers',
-	'src/cli/servers/': 'commands/guides recovery/operator recovery/recover.',
+	'src/cli/servers/': `${CHANGES_OF_SET} commands/guides membership/back-to-back recovery/operator recovery/recover.`,
 	'src/cluster/': 'security/ cluster/status-page cluster/locks daemon/metrics membership/odd-members',
 	'src/cluster/identity/': 'membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
@@ -29,13 +33,14 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/gluster/':
 		'gluster/ recovery/power-cut cluster/lost-server membership/mixed-versions membership/old-epochs',
 	'src/heal/': `${CHANGES_OF_SET} cluster/markers cluster/lost-server cluster/no-quorum cluster/single-server checker/`,
-	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server repair/rebuild`,
+	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server membership/idle-nodes repair/rebuild`,
 	'src/membership/': `${CHANGES_OF_SET} cluster/markers cluster/odd-clusters cluster/no-quorum`,
 	'src/membership/keys/': 'security/',
 	'src/overlay/': `${CALLS} ${READS} daemon/journal gluster/denied-files gluster/failed-append`,
 	'src/overlay/handover/': 'daemon/restart daemon/takeover-failure cluster/restart membership/upgrade',
 	'src/overlay/inotify/': 'overlay/watchers cluster/watcher',
-	'src/overlay/locks/': 'cluster/lock cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
+	'src/overlay/locks/':
+		'cluster/lock cluster/ctdb cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
 	'src/overlay/plugins/': 'daemon/hooks daemon/validator daemon/apply cluster/hooks',
 	'src/overlay/stages/': `${READS} daemon/journal daemon/undo cluster/apply cluster/nearly-full cluster/no-quorum overlay/watchers`,
 	'src/overlay/validation/': 'daemon/validator daemon/moved daemon/restart cluster/hooks',
@@ -72,6 +77,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'README.md': 'commands/guides',
 	'native-tests/demo/': 'commands/demo',
 	'native-tests/runner/': 'runner/',
+	'native-tests/support/clients/': 'overlay/ cluster/coherence cluster/watchers gluster/denied-files',
 	...Object.fromEntries(
 		['native-tests/', 'test/', 'findings/', '.github/', 'CHANGELOG.md'].map(path => [path, '']),
 	),
@@ -90,21 +96,21 @@ export const listChangedFiles = (commit: string): string[] =>
 		.flatMap(args => execFileSync('git', ['-c', 'safe.directory=*', ...args], {encoding: 'utf8'}).split('\0'))
 		.filter(path => path !== '');
 
-/** Returns the changed files of the native tests, and all that import or start one, directly or not. */
+/** Lists the sources that a file imports or starts, by the relative paths and the paths in the clone that it names. */
+const listUsedFiles = (file: string): string[] =>
+	[...readFileSync(file, 'utf8').matchAll(/'(\.\.?\/[^']+)'|\/(native-tests\/[\w/.-]+)/g)].map(
+		([, near, far]) => (far ?? join(dirname(file), near!)).replace(/\.js$/, '.ts'),
+	);
+
+/** Returns the changed files outside src/, and all files of the tests that use one, directly or not. */
 const findUsers = (changed: readonly string[]): ReadonlySet<string> => {
-	const sources = listFiles('native-tests').map(path => [path, readFileSync(path, 'utf8')] as const);
-	const users = new Set(changed.filter(path => isNative(path) && !path.endsWith('.md')));
+	const sources = ['native-tests', 'test/support']
+		.flatMap(listFiles)
+		.map(file => [file, listUsedFiles(file)] as const);
+	// Through the shared helpers, nearly every test imports much of src/.
+	const users = new Set(changed.filter(path => !path.startsWith('src/')));
 	// Iteration over a Set reaches the elements that it adds.
-	for (const used of users) {
-		const names = [basename(used), basename(used).replace(/\.ts$/, '.js')];
-		for (const [path, text] of sources)
-			if (
-				names.some(
-					name => text.includes(`/${name}'`) || text.includes(`/${name}\``) || text.includes(`'${name}'`),
-				)
-			)
-				users.add(path);
-	}
+	for (const path of users) for (const [file, used] of sources) if (used.includes(path)) users.add(file);
 	return users;
 };
 

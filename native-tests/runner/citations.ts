@@ -6,7 +6,7 @@ import {isNative} from './test-files.ts';
  * Reports the rows of a table of guarantees or defects whose last column cites a test that has not passed.
  * @param markdown Rows begin with an ID such as `P2`. A citation is a path in backticks. That of a native test is followed
  *   by one or more quoted parts of titles.
- * @param passed The titles of the passed tests of each file's job, by the file's path in the clone.
+ * @param passed The titles of the passed tests of each file, by the file's path in the clone.
  * @param needsNative Whether each row must cite a native test.
  */
 export const checkCitedTests = (

@@ -7,7 +7,7 @@ import {mkdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
 import {parseArgs} from 'node:util';
 import {listDocuments, readDocumentedCommands} from '../support/documents/documented.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 import {listAffectedTests, listChangedFiles} from './changes.ts';
 import {checkCitedTests, checkExecutedCommands, NOT_RUN_VERBATIM, RUN_IN_SOAK} from './citations.ts';
 import {type Job, type JobResult, runJob} from './job.ts';
@@ -15,7 +15,7 @@ import {findLimitation} from './machine.ts';
 import {collectTimes, describeTimes, formatReport, isComplete, listSkipped, toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {runWithinCapacity} from './schedule.ts';
-import {isNative, listTestFiles, toName} from './test-files.ts';
+import {isNative, isSoakOnly, listTestFiles, toName} from './test-files.ts';
 import {CRASH_CASES, listJobs, TIERS} from './tiers.ts';
 import {calibrate, formatTimes, readTimes, sumTimes, TIMES_FILE} from './times.ts';
 
@@ -90,7 +90,13 @@ const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
 
 const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
 	const passed = new Map(
-		results.filter(isComplete).flatMap(({files, titles}) => files.map(file => [file, titles] as const)),
+		results.filter(isComplete).flatMap(({files, titles}) =>
+			files.map(file => {
+				// The titles in a suite of native tests begin with their file.
+				const prefix = files.length > 1 && isNative(file) ? `${toName(file)} › ` : '';
+				return [file, titles.filter(title => title.startsWith(prefix))] as const;
+			}),
+		),
 	);
 	const checkTable = (path: string, needsNative: boolean): JobResult =>
 		toCheckResult(
@@ -125,7 +131,11 @@ const selectChanged = (commit = 'HEAD'): string[] => {
 };
 
 const saveTimes = (results: readonly JobResult[]): JobResult => {
-	const table = collectTimes(results.filter(isComplete));
+	// The row of a file that CI runs must not include the file's tests of `soak`.
+	const hasSoakTests = HAS_SOAK_TESTS || tier === 'changed';
+	const table = collectTimes(
+		results.filter(result => isComplete(result) && (!hasSoakTests || result.files.some(isSoakOnly))),
+	);
 	const isUsable = tier !== 'soak' && sumTimes(table).cpu > 0;
 	if (isUsable) writeFileSync(TIMES_FILE, formatTimes({...recorded.table, ...table}, calibration));
 	return toCheckResult(

@@ -103,10 +103,14 @@ test('a change selects the tests of its folder, the users of a helper, or all te
 		'cluster/ctdb',
 		'cluster/restart',
 		'repair/resurrected-files',
-		'runner/runner',
 	]);
 	t.deepEqual(select('findings/README.md'), []);
 	t.deepEqual(listAffectedTests(['package.json']), listTestFiles());
+});
+
+test('each native test is selected by some folder', t => {
+	const selected = listAffectedTests([...Object.keys(SUBJECTS), 'native-tests/lab/lab.test.ts']);
+	t.deepEqual(selected, listTestFiles());
 });
 
 test('the tables of subjects and of times name only what exists', t => {

@@ -205,8 +205,10 @@ const estimateLoad = ({files = [], rows, native, argv}: UnscheduledJob, table: T
 
 /** Orders jobs: those that restrict the others come first, and then the long ones, which would otherwise end the run alone. */
 const planJobs = (jobs: readonly UnscheduledJob[], table: TimeTable): Job[] => {
+	// Only the jobs that are not native can use the CPUs beside an exclusive one.
+	const hasExclusive = jobs.some(({native}) => native === 'exclusive');
 	const rank = ({load, native}: Job): number =>
-		[load === 0, native === undefined, load >= HEAVY_LOAD, true].indexOf(true);
+		[load === 0, hasExclusive && native === undefined, load >= HEAVY_LOAD, true].indexOf(true);
 	return jobs
 		.map(job => ({...job, load: estimateLoad(job, table)}))
 		.sort((a, b) => rank(a) - rank(b) || sumTimes(table, b.rows).wall - sumTimes(table, a.rows).wall);
@@ -297,5 +299,5 @@ export const listJobs = ({tier, files, isWhole, directory, ability, scratch, tab
 		'--continue',
 		results,
 	);
-	return [...planned, {...crashes, load: CAPACITY}];
+	return [...planned, {...crashes, load: CAPACITY, native: 'shared'}];
 };
