@@ -12,7 +12,7 @@ import {checkCitedTests, checkExecutedCommands} from './citations.ts';
 import {type JobResult, runJob} from './job.ts';
 import {toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
-import {type Demand, HEAVY_LOAD, runWithinCapacity} from './schedule.ts';
+import {type Demand, runWithinCapacity} from './schedule.ts';
 import {isNative, listTestFiles, toName} from './test-files.ts';
 import {formatTimes, readTimes, TIMES_FILE} from './times.ts';
 
@@ -78,16 +78,23 @@ test('starts further jobs only while the CPUs have idle time, and within the cap
 	t.deepEqual(await traceSchedule(jobs, 1), ['a', 'ab', 'abc', 'bcd']);
 });
 
-test('only light jobs overtake a heavy one, and no native job runs beside an exclusive one', async t => {
-	t.deepEqual(await traceSchedule({a: {load: 1}, H: {load: HEAVY_LOAD}, b: {load: 0.7}, c: {load: 0.3}}), [
+test('only light jobs overtake a heavy one, and no job overtakes or runs beside one that excludes it', async t => {
+	t.deepEqual(await traceSchedule({a: {load: 1}, H: {load: 1.9}, b: {load: 0.7}, c: {load: 0.3}}), [
 		'a',
 		'ac',
-		'cH',
+		'H',
 		'b',
 	]);
 	t.deepEqual(
-		await traceSchedule({X: {load: 0, native: 'exclusive'}, n: {load: 1, native: 'shared'}, u: {load: 1}}),
-		['X', 'Xu', 'n'],
+		await traceSchedule({
+			X: {load: 0, native: 'exclusive'},
+			S: {load: 0.3, native: 'sensitive'},
+			T: {load: 0.3, native: 'sensitive'},
+			c: {load: 0.3, native: 'cluster'},
+			l: {load: 0.3, native: 'local'},
+			u: {load: 0.3},
+		}),
+		['X', 'Xu', 'uS', 'uSl', 'lT', 'c'],
 	);
 });
 

@@ -6,16 +6,18 @@ import {setTimeout as delay} from 'node:timers/promises';
 export interface Demand {
 	/** The number of CPUs that the job uses on average, at most `CAPACITY`. A job without load starts at once. */
 	readonly load: number;
-	/** Whether the job mounts filesystems or creates namespaces, and whether no other such job may run meanwhile. */
-	readonly native?: 'shared' | 'exclusive';
+	/**
+	 * The kind of a native job. No cluster runs beside one that is `sensitive`, and no native job beside one that is
+	 * `exclusive`.
+	 */
+	readonly native?: 'local' | 'cluster' | 'sensitive' | 'exclusive';
 }
 
 /** The greatest sum of the loads. More jobs would finish no sooner, and would miss hekafsd's deadlines. */
 export const CAPACITY = 2.4;
 /** Up to this sum, jobs start even if the CPUs are busy. Loads are averages, and are higher on a slow machine. */
 const CAPACITY_WHEN_BUSY = 1.8;
-/** The load of a job beside which only jobs that mostly wait may run. */
-export const HEAVY_LOAD = 1.9;
+
 const SAMPLE_MS = 3000;
 
 const readIdleMs = (): number => cpus().reduce((sum, {times}) => sum + times.idle, 0);
@@ -29,18 +31,17 @@ const measureIdleCpus = async (): Promise<number> => {
 
 const sumLoads = (jobs: readonly Demand[]): number => jobs.reduce((sum, {load}) => sum + load, 0);
 
-const canStart = (job: Demand, running: readonly Demand[], idleCpus: number): boolean => {
-	const natives = [job, ...running].flatMap(({native}) => native ?? []);
-	if (natives.length > 1 && natives.includes('exclusive')) return false;
-	const others = sumLoads(running);
-	const hasRoom = idleCpus >= job.load || others <= CAPACITY - HEAVY_LOAD;
-	return job.load === 0 || others + job.load <= (hasRoom ? CAPACITY : CAPACITY_WHEN_BUSY);
-};
+const excludes = ({native}: Demand, other: Demand): boolean =>
+	other.native !== undefined &&
+	(native === 'exclusive' || (native === 'sensitive' && other.native !== 'local'));
+
+const fits = ({load}: Demand, others: number, idleCpus: number): boolean =>
+	load === 0 || others === 0 || others + load <= (idleCpus >= load / 2 ? CAPACITY : CAPACITY_WHEN_BUSY);
 
 /**
  * Starts each job as soon as its load fits. Later jobs overtake one that does not fit yet, as long as they
- * leave room for it.
- * @param measure Each result allows one further job whose load is no greater, within `CAPACITY`.
+ * leave room for it and it does not exclude them.
+ * @param measure A result of half a job's load allows that one further job, within `CAPACITY`.
  * @throws The first error of `run`.
  */
 export const runWithinCapacity = async <T extends Demand>(
@@ -54,9 +55,12 @@ export const runWithinCapacity = async <T extends Demand>(
 	while (waiting.size + running.size > 0) {
 		for (const job of waiting) {
 			const [first = job] = waiting;
-			const ahead = [...running.keys(), job].filter(each => jobs.indexOf(each) > jobs.indexOf(first));
+			const others = [...running.keys()];
+			const ahead = [...others, job].filter(each => jobs.indexOf(each) > jobs.indexOf(first));
 			if (job !== first && sumLoads([first, ...ahead]) > CAPACITY) continue;
-			if (!canStart(job, [...running.keys()], idleCpus)) continue;
+			if ([...waiting].some(each => jobs.indexOf(each) < jobs.indexOf(job) && excludes(each, job))) continue;
+			if (others.some(each => excludes(each, job) || excludes(job, each))) continue;
+			if (!fits(job, sumLoads(others), idleCpus)) continue;
 			idleCpus = 0;
 			waiting.delete(job);
 			running.set(

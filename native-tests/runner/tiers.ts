@@ -3,7 +3,7 @@ import {join, resolve} from 'node:path';
 import {otherGlusterPath} from '../support/programs.ts';
 import {HAS_SOAK_TESTS, IS_FULL_SIZE, bySize} from '../support/size.ts';
 import {type Job} from './job.ts';
-import {CAPACITY, HEAVY_LOAD} from './schedule.ts';
+import {CAPACITY, type Demand} from './schedule.ts';
 import {canJoinSuite, isNative, isSoakOnly, toCompiled, toName} from './test-files.ts';
 import {sumTimes, type TimeTable} from './times.ts';
 
@@ -52,9 +52,18 @@ const SUITES: Readonly<Record<string, readonly string[]>> = {
 /** These count the machine's namespaces, drop its dentry cache, or need the next FUSE connection number. */
 const EXCLUSIVE = /\/(lab\/lab|overlay\/leaks|gluster\/faults)\./;
 /** On a saturated machine, these would miss deadlines of hekafsd, or lose leases and so exceed their budgets. */
-const HEAVY = /\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart|request-budgets))\./;
-/** These start no cluster. Any other native test is too busy at times to run beside a heavy one. */
-const WITHOUT_CLUSTER = /\/(daemon|fuse|gluster|runner)\/|\/overlay\/(deadlines|hanging|appending)\./;
+const SENSITIVE =
+	/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart|request-budgets))\./;
+/** These start no cluster. */
+const LOCAL = new RegExp(
+	[
+		'(daemon|fuse|gluster|runner)/',
+		'commands/(etckeeper|install|man-pages|mount-helper)',
+		'overlay/(appending|deadlines|gate|generations|gluster-meta|hanging|large-writes|mirror|watchers)',
+	]
+		.map(name => `/${name}`)
+		.join('|'),
+);
 /** At the full size, this starts three clusters at once. */
 const BENCHMARK = /\/commands\/bench\./;
 /** These run without `FOR_THROUGHPUT`, as HekaFS does in production. */
@@ -152,6 +161,12 @@ const withCoverage = (job: UnscheduledJob, directory: string): UnscheduledJob =>
 	argv: ['sh', '-c', 'NODE_V8_COVERAGE=$0 "$@" && scripts/coverage.sh "$0"', directory, ...job.argv],
 });
 
+const classify = (files: readonly string[]): NonNullable<Demand['native']> => {
+	if (files.some(file => EXCLUSIVE.test(file))) return 'exclusive';
+	if (files.some(file => SENSITIVE.test(file))) return 'sensitive';
+	return files.every(file => LOCAL.test(file)) ? 'local' : 'cluster';
+};
+
 const createNativeJob = (files: readonly string[], name = toName(files[0]!)): UnscheduledJob => ({
 	name,
 	rows: files.map(toName),
@@ -162,7 +177,7 @@ const createNativeJob = (files: readonly string[], name = toName(files[0]!)): Un
 		'--config=native-tests.config.js',
 		...(files.length === 1 ? files.map(toCompiled) : [SUITE, '--', ...files]),
 	],
-	native: files.some(file => EXCLUSIVE.test(file)) ? 'exclusive' : 'shared',
+	native: classify(files),
 });
 
 /** Returns a job for each suite, and for each file that is in none. */
@@ -191,24 +206,21 @@ const onOtherGluster = (job: UnscheduledJob): UnscheduledJob => ({
 	argv: [...WITH_OTHER_GLUSTER, ...job.argv],
 });
 
+/** A cluster is far busier at times than on average, and at the full size than in the table of times. */
+const LEAST_LOADS = {local: 0.2, cluster: bySize({small: 0.55, full: 0.8}), sensitive: 1.3};
+
 /** Returns the number of CPUs to reserve for a job. */
 const estimateLoad = ({files = [], rows, native, argv}: UnscheduledJob, table: TimeTable): number => {
 	if (native === 'exclusive' || argv.includes(AT_IDLE_PRIORITY[2]!)) return 0;
 	if (IS_FULL_SIZE && files.some(file => BENCHMARK.test(file))) return CAPACITY;
-	if (files.some(file => HEAVY.test(file))) return HEAVY_LOAD;
+
 	const {wall, cpu} = sumTimes(table, rows);
-	const hasCluster = files.some(file => isNative(file) && !WITHOUT_CLUSTER.test(file));
-	// The table has the small size, at which writers rest more.
-	const least = hasCluster ? bySize({small: 0.55, full: 0.8}) : 0.2;
-	return Math.min(HEAVY_LOAD, Math.max(least, cpu / wall));
+	return Math.max(LEAST_LOADS[native ?? 'local'], cpu / wall);
 };
 
 /** Orders jobs: those that restrict the others come first, and then the long ones, which would otherwise end the run alone. */
 const planJobs = (jobs: readonly UnscheduledJob[], table: TimeTable): Job[] => {
-	// Only the jobs that are not native can use the CPUs beside an exclusive one.
-	const hasExclusive = jobs.some(({native}) => native === 'exclusive');
-	const rank = ({load, native}: Job): number =>
-		[load === 0, hasExclusive && native === undefined, load >= HEAVY_LOAD, true].indexOf(true);
+	const rank = ({load, native}: Job): number => [load === 0, native === 'sensitive', true].indexOf(true);
 	return jobs
 		.map(job => ({...job, load: estimateLoad(job, table)}))
 		.sort((a, b) => rank(a) - rank(b) || sumTimes(table, b.rows).wall - sumTimes(table, a.rows).wall);
@@ -299,5 +311,5 @@ export const listJobs = ({tier, files, isWhole, directory, ability, scratch, tab
 		'--continue',
 		results,
 	);
-	return [...planned, {...crashes, load: CAPACITY, native: 'shared'}];
+	return [...planned, {...crashes, load: CAPACITY, native: 'cluster'}];
 };
