@@ -56,7 +56,8 @@ test.serial('unmounts with operations hung', async t => {
 		await session.unmount();
 		t.true(performance.now() - startMs < 30_000);
 		t.deepEqual(new Set(await waitForExitCodes(hung)), new Set([1]));
-		t.is(session.stats().stuckWorkers, 0);
+		// Nothing releases the hung operations, so only termination ends their threads.
+		await eventually('no thread is stuck', () => session.stats().stuckWorkers === 0);
 	});
 });
 

@@ -1,5 +1,6 @@
 /**
  * The HTTP server on TCP and on the control socket: routes, authentication, and robustness against hostile clients.
+ * Only the tests that wait for a timeout overlap. On a busy machine, more of them would exceed the server's timeouts.
  */
 import {once} from 'node:events';
 import {createServer, type IncomingMessage} from 'node:http';
@@ -44,7 +45,7 @@ const send = async (node: HttpNode, path: string, body: unknown = {}, credential
 	(await createPeerClient(node.port, credentials)).send(NODE_A, path as PeerPath, body as object, 30_000);
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
 
-test('GET /v1/status returns the report as indented JSON with a final newline', async t => {
+test.serial('GET /v1/status returns the report as indented JSON with a final newline', async t => {
 	await using node = await startNode();
 	const response = await fetch(url(node, '/v1/status?x=1'));
 	const text = await response.text();
@@ -56,13 +57,13 @@ test('GET /v1/status returns the report as indented JSON with a final newline', 
 	t.is(await queryControl('/v1/status', {socketPath: node.socketPath}), text);
 });
 
-test('the report for a peer lists only that peer as a member', async t => {
+test.serial('the report for a peer lists only that peer as a member', async t => {
 	const members = [uuidOf(2), NODE_B, uuidOf(4)].map(uuid => ({uuid, addresses: ['h'], connected: true}));
 	await using node = await startNode({report: () => ({...REPORT, members})});
 	t.deepEqual(((await send(node, '/v1/peer/status')) as StatusReport).members, [members[1]]);
 });
 
-test('counts monitoring requests as activity, but not peer requests', async t => {
+test.serial('counts monitoring requests as activity, but not peer requests', async t => {
 	let activity = 0;
 	await using node = await startNode({onStatusRequest: () => activity++});
 	await send(node, '/v1/peer/status');
@@ -74,7 +75,7 @@ test('counts monitoring requests as activity, but not peer requests', async t =>
 	t.deepEqual(counts, [0, 1, 2]);
 });
 
-test('passes forAll of a locks request to the handler', async t => {
+test.serial('passes forAll of a locks request to the handler', async t => {
 	await using node = await startNode();
 	await createPeerPort(await createPeerClient(node.port), NODE_B).post(NODE_A, {
 		kind: 'locks',
@@ -84,7 +85,7 @@ test('passes forAll of a locks request to the handler', async t => {
 	t.like(node.calls[0], {name: 'locks', request: {forAll: true}});
 });
 
-test('shows plugin patterns and messages only to root', async t => {
+test.serial('shows plugin patterns and messages only to root', async t => {
 	const hook = {
 		name: 'h',
 		patterns: ['tenants/acme/*'],
@@ -109,7 +110,7 @@ test('shows plugin patterns and messages only to root', async t => {
 	t.deepEqual(rootReport.plugins, plugins);
 });
 
-test('GET / and /metrics return plain text, and HEAD has no body', async t => {
+test.serial('GET / and /metrics return plain text, and HEAD has no body', async t => {
 	await using node = await startNode();
 	t.regex(await (await fetch(url(node, '/'))).text(), /GET \/v1\/status/);
 	t.is(await (await fetch(url(node, '/metrics'))).text(), 'hekafs_gate_open 1\n');
@@ -118,7 +119,7 @@ test('GET / and /metrics return plain text, and HEAD has no body', async t => {
 	t.is(await head.text(), '');
 });
 
-test('unknown paths and methods are refused with code, message and remedy', async t => {
+test.serial('unknown paths and methods are refused with code, message and remedy', async t => {
 	await using node = await startNode();
 	const missing = await fetch(url(node, '/nothing'));
 	t.is(missing.status, 404);
@@ -132,7 +133,7 @@ test('unknown paths and methods are refused with code, message and remedy', asyn
 	t.is(wrong.headers.get('allow'), 'GET, HEAD');
 });
 
-test('disconnects a client that pipelines requests', async t => {
+test.serial('disconnects a client that pipelines requests', async t => {
 	let requests = 0;
 	await using node = await startNode({
 		report() {
@@ -148,7 +149,7 @@ test('disconnects a client that pipelines requests', async t => {
 	t.true(await stillAlive(node));
 });
 
-test('control paths do not exist on TCP', async t => {
+test.serial('control paths do not exist on TCP', async t => {
 	await using node = await startNode();
 	for (const path of Object.keys(CONTROL_ENDPOINTS))
 		t.is((await fetch(url(node, path), {method: 'POST', body: '{}'})).status, 404, path);
@@ -162,7 +163,7 @@ test('control paths do not exist on TCP', async t => {
 	t.deepEqual(node.calls, []);
 });
 
-test('returns 500 if the report fails, and keeps serving', async t => {
+test.serial('returns 500 if the report fails, and keeps serving', async t => {
 	let fail = true;
 	await using node = await startNode({
 		report() {
@@ -177,7 +178,7 @@ test('returns 500 if the report fails, and keeps serving', async t => {
 	t.true(await stillAlive(node));
 });
 
-test('passes the parsed set and the authenticated sender to the handler', async t => {
+test.serial('passes the parsed set and the authenticated sender to the handler', async t => {
 	await using node = await startNode();
 	for (const path of ['/v1/peer/switching', '/v1/peer/adopt']) {
 		const body = {set: SET, from: NODE_A, reason: 'a test\n\u001b[31m'};
@@ -188,7 +189,7 @@ test('passes the parsed set and the authenticated sender to the handler', async 
 	for (const call of node.calls) t.deepEqual(call.request, {set: SET, reason: 'a test  [31m', from: NODE_B});
 });
 
-test('parses a change request and its reply', async t => {
+test.serial('parses a change request and its reply', async t => {
 	await using node = await startNode();
 	const to = makeServerSet(FILESYSTEM, nextEpoch(SET.epoch), SET.servers.slice(0, 1), 7);
 	const change = {
@@ -233,7 +234,7 @@ const MEMBERS_ONLY = Object.keys(PEER_ENDPOINTS).filter(
 	path => path !== '/v1/peer/keyring' && path !== '/v1/peer/join',
 );
 
-test('does not serve peer routes without TLS', async t => {
+test.serial('does not serve peer routes without TLS', async t => {
 	await using node = await startNode();
 	const body = JSON.stringify({set: SET, reason: 'x'});
 	for (const path of Object.keys(PEER_ENDPOINTS))
@@ -241,7 +242,7 @@ test('does not serve peer routes without TLS', async t => {
 	t.deepEqual(node.calls, []);
 });
 
-test('refuses a client whose key is unlisted or revoked', async t => {
+test.serial('refuses a client whose key is unlisted or revoked', async t => {
 	const {a, b} = await memberCredentials();
 	const stranger = memoryCredentials(await newKey(), b.keyring);
 	await using node = await startNode({credentials: a});
@@ -260,7 +261,7 @@ test('refuses a client whose key is unlisted or revoked', async t => {
 	});
 });
 
-test('refuses a TLS client without a certificate', async t => {
+test.serial('refuses a TLS client without a certificate', async t => {
 	await using node = await startNode();
 	const options = {
 		port: node.port,
@@ -275,7 +276,7 @@ test('refuses a TLS client without a certificate', async t => {
 	}
 });
 
-test('only a member may send a large keyring', async t => {
+test.serial('only a member may send a large keyring', async t => {
 	const {b} = await memberCredentials();
 	await using node = await startNode();
 	const body = {want: 'all', records: Array.from({length: 600}, () => b.keyring.records[0])};
@@ -298,14 +299,14 @@ const invalidBodies: Record<string, unknown> = {
 	},
 	'a port out of range': {reason: 'x', set: {...SET, servers: [{...SET.servers[0], port: 70_000}]}},
 };
-test('refuses authenticated requests with invalid bodies', async t => {
+test.serial('refuses authenticated requests with invalid bodies', async t => {
 	await using node = await startNode();
 	for (const [what, body] of Object.entries(invalidBodies))
 		await t.throwsAsync(send(node, '/v1/peer/adopt', body), {code: 'HEKAFS_PEER_INVALID'}, what);
 	t.deepEqual(node.calls, []);
 });
 
-test('refuses oversized bodies with and without a content length', async t => {
+test.serial('refuses oversized bodies with and without a content length', async t => {
 	await using node = await startNode();
 	const {key} = (await memberCredentials()).b;
 	const exchange = async (rest: string): Promise<string> => {
@@ -362,20 +363,23 @@ test('disconnects a client that never finishes its headers, and serves others me
 	t.true(Date.now() - startMs < 9000);
 });
 
-test('names the process that holds the port, serves the socket meanwhile, and takes the port once it is free', async t => {
-	const tcp = {host: '127.0.0.1', port: await reservePort(t)};
-	const squatter = await startNode({tcp});
-	const problems: Array<string | undefined> = [];
-	await using node = await startNode({tcp, onPortInUse: problem => problems.push(problem)});
-	t.regex(
-		problems[0]!,
-		new RegExp(`^port ${tcp.port} is in use by \\S+ \\(process ${process.pid}, uid \\d+\\)$`),
-	);
-	t.regex(await queryControl('/v1/status', {socketPath: node.socketPath}), /"health"/);
-	await squatter[Symbol.asyncDispose]();
-	await waitFor(() => problems.includes(undefined), {what: 'the port is taken'});
-	t.true(await stillAlive({...node, port: tcp.port}));
-});
+test.serial(
+	'names the process that holds the port, serves the socket meanwhile, and takes the port once it is free',
+	async t => {
+		const tcp = {host: '127.0.0.1', port: await reservePort(t)};
+		const squatter = await startNode({tcp});
+		const problems: Array<string | undefined> = [];
+		await using node = await startNode({tcp, onPortInUse: problem => problems.push(problem)});
+		t.regex(
+			problems[0]!,
+			new RegExp(`^port ${tcp.port} is in use by \\S+ \\(process ${process.pid}, uid \\d+\\)$`),
+		);
+		t.regex(await queryControl('/v1/status', {socketPath: node.socketPath}), /"health"/);
+		await squatter[Symbol.asyncDispose]();
+		await waitFor(() => problems.includes(undefined), {what: 'the port is taken'});
+		t.true(await stillAlive({...node, port: tcp.port}));
+	},
+);
 
 for (const [what, bytes] of [
 	['nothing', ''],
@@ -391,7 +395,7 @@ for (const [what, bytes] of [
 		t.true(await stillAlive(node));
 	});
 
-test('fails with a remedy if the listen address is not local', async t => {
+test.serial('fails with a remedy if the listen address is not local', async t => {
 	const error = await t.throwsAsync(startNode({tcp: {host: '192.0.2.1', port: 0}}), {
 		instanceOf: HekafsError,
 		code: 'HEKAFS_USAGE',
@@ -399,7 +403,7 @@ test('fails with a remedy if the listen address is not local', async t => {
 	t.regex(String(error.remedy), /--listen/);
 });
 
-test('the socket has mode 0600 in a directory with mode 0700 and is removed at the end', async t => {
+test.serial('the socket has mode 0600 in a directory with mode 0700 and is removed at the end', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 'run', 'control.sock');
@@ -413,7 +417,7 @@ test('the socket has mode 0600 in a directory with mode 0700 and is removed at t
 	t.deepEqual(await readdir(join(directory, 'run')), []);
 });
 
-test('replaces a stale socket, but not a live socket or a regular file', async t => {
+test.serial('replaces a stale socket, but not a live socket or a regular file', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 'control.sock');
@@ -437,7 +441,7 @@ test('replaces a stale socket, but not a live socket or a regular file', async t
 	});
 });
 
-test('closing does not wait for idle or slow connections', async t => {
+test.serial('closing does not wait for idle or slow connections', async t => {
 	const node = await startNode();
 	const idle = connect(node.port, '127.0.0.1');
 	idle.on('error', () => undefined);
