@@ -5,7 +5,7 @@ import {execFileSync} from 'node:child_process';
 import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
 import {isMarked, markNewBrick, type MarkOptions} from '../../src/gluster/blame.ts';
-import {countHeals, isShdRunning, startShd, stopShd} from '../../src/gluster/self-heal.ts';
+import {countHeals, readShdVolfile, startShd, stopShd} from '../../src/gluster/self-heal.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {clientVolfile, shdVolfile} from '../support/gluster/volfiles.ts';
@@ -82,7 +82,7 @@ nativeTest(
 					runDirectory: lab.runDirectory(n),
 					logFile: lab.log(`shd${n}`),
 				});
-			t.true(await isShdRunning(lab.runDirectory(1)));
+			t.truthy(await readShdVolfile(lab.runDirectory(1)));
 			await waitFor(
 				async () => {
 					const {pending, splitBrain} = await counts();

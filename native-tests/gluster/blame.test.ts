@@ -1,21 +1,10 @@
 /**
  * Reads a brick's pending-heal counters from a handmade index and handles, laid out as in GlusterFS (posix-handle.c).
  */
-import {
-	linkSync,
-	mkdirSync,
-	mkdtempSync,
-	readdirSync,
-	rmSync,
-	statSync,
-	symlinkSync,
-	writeFileSync,
-} from 'node:fs';
+import {linkSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {countBlame} from '../../src/gluster/blame.ts';
-import {isIndexEmpty} from '../../src/gluster/brick-tree.ts';
-import {DIRTY_XATTR, readDirtyXattr} from '../../src/gluster/dirty-flags.ts';
-import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
+import {countBlame, findBlamed, readBlame, snapshotBlame} from '../../src/gluster/blame.ts';
+import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../../src/gluster/heal-index.ts';
 import {cstring} from '../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../src/system/posix/xattr.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -90,36 +79,43 @@ nativeTest(
 	},
 );
 
-nativeTest(['root'], 'restores a saved index once, including entry changes and dirty flags', async t => {
+nativeTest(['root'], 'a rebuild indexes the blame for marked servers, also of a directory', async t => {
 	using brick = new BrickFiles();
-	const indices = join(brick.root, '.glusterfs/indices');
-	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', makeGfid(2))];
-	for (const directory of [names, join(indices, 'dirty'), join(brick.root, 'directory')])
-		mkdirSync(directory, {recursive: true});
-	t.true(await isIndexEmpty(brick.root));
-	for (const empty of [file, join(indices, 'dirty', makeGfid(1)), Buffer.from(`${names}/\xff\n`, 'latin1')])
-		writeFileSync(empty, '');
-	t.false(await isIndexEmpty(brick.root));
-	lsetxattr(cstring(file), DIRTY_XATTR, BLAME);
+	for (const [n, name] of ['file', 'clean'].entries()) {
+		writeFileSync(join(brick.root, name), '');
+		linkSync(join(brick.root, name), brick.handle(n));
+	}
+	mkdirSync(join(brick.root, 'directory'));
 	symlinkSync('../../../directory', brick.handle(2));
-	brick.listInIndex(2);
-	await saveIndex(brick.root, 'cfs-b');
-
-	const heal = (): void => {
-		lsetxattr(cstring(file), DIRTY_XATTR, Buffer.alloc(BLAME.length));
-		for (const entry of [names, join(indices, 'xattrop', makeGfid(2))]) rmSync(entry, {recursive: true});
+	const gfid = Buffer.from(makeGfid(2).replaceAll('-', ''), 'hex');
+	lsetxattr(cstring(join(brick.root, 'directory')), cstring('trusted.gfid'), gfid);
+	for (const name of ['file', 'directory']) brick.blame(name);
+	const countAfterRebuild = async (...servers: string[]): Promise<number> => {
+		await rebuildIndex(brick.root, servers);
+		return countBlame(brick.root, ['cfs-b']);
 	};
-	heal();
-	// The request may be repeated.
-	await saveIndex(brick.root, 'cfs-b');
-	await restoreIndex(brick.root, 'cfs-a');
-	t.notDeepEqual(await readDirtyXattr(file), BLAME, 'not restored for a set without that server');
-	await restoreIndex(brick.root, 'cfs-b');
-	t.deepEqual(await readDirtyXattr(file), BLAME);
-	t.deepEqual(readdirSync(names, 'latin1'), ['\xff\n']);
-	for (const n of [1, 2]) t.true(statSync(join(indices, 'xattrop', makeGfid(n))).nlink > 1);
+	t.is(await countAfterRebuild('cfs-b'), 0, 'an unmarked brick is not read');
+	await markOmitted(brick.root, ['cfs-b']);
+	t.is(await countAfterRebuild('cfs-a'), 0);
+	for (let i = 0; i < 2; i++) t.is(await countAfterRebuild('cfs-a', 'cfs-b'), 2);
+	t.deepEqual([...(await findBlamed(brick.root, ['cfs-a', 'cfs-b']))], ['cfs-b']);
+	await unmarkOmitted(brick.root, ['cfs-b']);
+	t.deepEqual(await listOmitted(brick.root, ['cfs-b']), []);
+});
 
-	heal();
-	await restoreIndex(brick.root, 'cfs-b');
-	t.notDeepEqual(await readDirtyXattr(file), BLAME);
+nativeTest(['root'], 'a snapshot drops only the blame that has not changed since', async t => {
+	using brick = new BrickFiles();
+	for (const [n, name] of ['unchanged', 'raised', 'new'].entries()) {
+		writeFileSync(join(brick.root, name), '');
+		linkSync(join(brick.root, name), brick.handle(n));
+		brick.listInIndex(n);
+	}
+	for (const name of ['unchanged', 'raised']) brick.blame(name);
+	const drop = await snapshotBlame(brick.root, ['cfs-a', 'cfs-b']);
+	brick.blame('raised', Buffer.from('000000020000000000000000', 'hex'));
+	brick.blame('new');
+	t.is(await drop(['cfs-a']), 0);
+	t.is(await drop(['cfs-b']), 1);
+	t.is((await readBlame(join(brick.root, 'unchanged'), ['cfs-b'])).size, 0);
+	t.is(await countBlame(brick.root, ['cfs-b']), 2);
 });

@@ -162,7 +162,7 @@ nativeTest(
 			await Promise.race([once(client.child.stdout!, 'data'), client.result]);
 
 			// The creating calls find their names free and wait at the write gate. Meanwhile another node creates the files.
-			await overlay.send({do: 'switch'});
+			await overlay.send({do: 'hold'});
 			const {absentReplies} = await overlay.stats();
 			client.child.kill('SIGUSR1');
 			await waitFor(
@@ -195,6 +195,6 @@ nativeTest(
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable.size, 1);
 		};
-		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: LONG_MS});
+		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: 4000, deadlines: {writesMs: LONG_MS}});
 	},
 );

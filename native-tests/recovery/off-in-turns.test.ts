@@ -1,6 +1,7 @@
-/** Servers are down in turn, so that the two that run have each missed changes. */
+/** Servers are down in turn while a heal is stuck, and the admin admits writes, so that two servers each miss changes. */
+import assert from 'node:assert/strict';
 import {createAdmin} from '../support/cluster/admin.ts';
-import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -10,6 +11,7 @@ import {runDocumentSection} from '../support/documents/run-documented.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
+const INDICES = '/var/lib/hekafs/bricks/*/.glusterfs/indices';
 const MISSED = ['missed-by-h1', 'missed-by-h2'];
 
 /** Stops h3 after h1 and h2 have each missed a new file. @returns The listing of the tree without these files. */
@@ -22,10 +24,20 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 	await h3.writeFile(`${ROOT}/missed-by-h1`, '');
 	await stopHekafsd(cluster.daemon(h2));
 	await waitForReasonLine(h3, 'no-quorum');
-	await cluster.start(h1);
-	for (const host of [h1, h3]) await waitForSentinel(host, 'writable', true);
-	await h3.writeFile(`${ROOT}/missed-by-h2`, '');
-	await stopHekafsd(cluster.daemon(h3));
+	// No heal omits a server before every brick has recorded that.
+	await h1.shell(`chattr +i ${INDICES}`);
+	try {
+		await cluster.start(h1);
+		assert.match(await waitForReasonLine(h3, 'no-healed-quorum'), /h1 may lack changes, and h2 is down/);
+		await assert.rejects(h3.writeFile(`${ROOT}/missed-by-h2`, ''), /Read-only file system/);
+		await h3.writeFile('/etc/hekafs.conf', 'write-quorum = connected\n');
+		await runHfsConfig(h3, 'reload');
+		await waitForSentinel(h3, 'writable', true);
+		await h3.writeFile(`${ROOT}/missed-by-h2`, '');
+		await stopHekafsd(cluster.daemon(h3));
+	} finally {
+		await h1.shell(`chattr -i ${INDICES}`);
+	}
 	await cluster.start(h2);
 	return listing;
 };

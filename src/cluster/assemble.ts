@@ -114,6 +114,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		onStatusRequest: () => loop.resume(),
 		page: names => page.state(names),
 		peers: withReachHandler(dependencies.peers, discovery),
+		replica: loop.quorum.replica,
 		bricks: {inspect: async request => handleInspectRequest(gluster.inspector, node.state, request)},
 		seeds: createSeedHandlers(settings, node, () => store.mirror),
 		locks: createLockListing(settings, dependencies, getOverlay),

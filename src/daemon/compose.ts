@@ -20,7 +20,9 @@ import {systemClock} from '../heal/ports.ts';
 import {type Reloader} from '../cluster/api/control-handlers.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../cluster/api/peer-client.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
-import {Gate} from '../membership/gate.ts';
+import {ClientSockets} from '../gluster/client-sockets.ts';
+import {steadyMs} from '../system/util/steady-clock.ts';
+import {createGateBuffer, Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {formatLineageId, type Server} from '../membership/server-set.ts';
 import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
@@ -74,7 +76,7 @@ export class Components {
 			port: settings.peerPort,
 		});
 		const node = (this.node = new ControllerState(self, {
-			gate: new Gate(),
+			gate: new Gate(createGateBuffer(), steadyMs, new ClientSockets()),
 			stateStore,
 			mounts: gluster,
 			bricks: gluster,
@@ -102,6 +104,7 @@ export class Components {
 			members: () => discovery.members(),
 			discover: async () => discovery.pollAll(),
 			clusterView: () => this.#machine.extendView(discovery.clusterView()),
+			writeQuorum: settings.writeQuorum,
 			onDecision: decision => this.#onDecision(decision),
 			afterHeal: async set => this.repair.removeResurrected(set),
 			requireIdentical: async requester => this.repair.scrubber.requireIdentical(requester),

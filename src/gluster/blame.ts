@@ -4,7 +4,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../system/backing/backing.ts';
 import {entryPath} from '../system/backing/beneath.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
-import {Errno, errnoName, isErrno, systemError} from '../system/posix/errno.ts';
+import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../system/posix/errno.ts';
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../system/posix/pooled.ts';
 import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
@@ -13,16 +13,25 @@ import {CLIENT_PREFIX} from './volfile.ts';
 
 const MAX_VALUE_BYTES = 256;
 
+const blameXattr = (clientName: string): string => `trusted.afr.${clientName}`;
+
 /**
- * Whether a file has a non-zero counter in this attribute. False if the attribute or the file does not exist.
+ * Reads a file's non-zero pending counters, by client translator name. A file that does not exist has none.
  * @throws Any other system error, since ignoring it could hide a pending heal.
  */
-const hasBlame = async (path: string, attribute: Buffer): Promise<boolean> => {
-	const value = Buffer.alloc(MAX_VALUE_BYTES);
-	const size = await lgetxattr(cstring(path), attribute, value, value.length);
-	if (size === Errno.ENODATA || size === Errno.ENOENT) return false;
-	if (size < 0) throw systemError(errnoName(size), `getxattr of ${path}`);
-	return value.subarray(0, size).some(byte => byte !== 0);
+export const readBlame = async (
+	path: string | Buffer,
+	clientNames: readonly string[],
+): Promise<ReadonlyMap<string, Buffer>> => {
+	const counters = new Map<string, Buffer>();
+	for (const name of clientNames) {
+		const value = Buffer.alloc(MAX_VALUE_BYTES);
+		const size = await lgetxattr(cstring(path), cstring(blameXattr(name)), value, value.length);
+		if (size === Errno.ENODATA || size === Errno.ENOENT) continue;
+		if (size < 0) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
+		if (value.some(byte => byte !== 0)) counters.set(name, value.subarray(0, size));
+	}
+	return counters;
 };
 
 /**
@@ -33,11 +42,66 @@ const hasBlame = async (path: string, attribute: Buffer): Promise<boolean> => {
  * @throws The system error if the brick has no index, or a file cannot be read.
  */
 export const countBlame = async (directory: string, clientNames: readonly string[]): Promise<number> => {
-	const attributes = clientNames.map(name => cstring(`trusted.afr.${name}`));
 	let count = 0;
 	for await (const {path} of readIndex(directory, 'xattrop'))
-		if ((await Promise.all(attributes.map(async name => hasBlame(path, name)))).includes(true)) count++;
+		if ((await readBlame(path, clientNames)).size > 0) count++;
 	return count;
+};
+
+/** Like `readBlame`, but skips a directory that is more than 40 levels deep, which its handle does not reach. */
+const readBlameByHandle = async (
+	path: string,
+	clientNames: readonly string[],
+): ReturnType<typeof readBlame> =>
+	readBlame(path, clientNames).catch((error: unknown) => {
+		if (hasErrorCode(error, 'ELOOP')) return new Map();
+		throw error;
+	});
+
+/** Returns those of the given servers that a brick blames for any file. Throws as `countBlame`. */
+export const findBlamed = async (directory: string, clientNames: readonly string[]): Promise<Set<string>> => {
+	const blamed = new Set<string>();
+	const seen = new Set<string>();
+	// The heal of a directory indexes its new entries, and then clears its own counter.
+	for (let before = -1; before < seen.size;) {
+		before = seen.size;
+		for await (const {path} of readIndex(directory, 'xattrop', seen)) {
+			const remaining = clientNames.filter(name => !blamed.has(name));
+			if (remaining.length === 0) return blamed;
+			for (const name of (await readBlameByHandle(path, remaining)).keys()) blamed.add(name);
+		}
+	}
+	return blamed;
+};
+
+/**
+ * Reads a brick's pending counters for the given servers.
+ * @returns A function that removes the counters for some of these servers, except those that have changed since, and
+ *   returns their number. No heal may run meanwhile, which would subtract from a removed counter.
+ * @throws The system error, as does the function.
+ */
+export const snapshotBlame = async (
+	directory: string,
+	clientNames: readonly string[],
+): Promise<(obsolete: readonly string[]) => Promise<number>> => {
+	const files = new Map<string, ReadonlyMap<string, Buffer>>();
+	try {
+		for await (const {path} of readIndex(directory, 'xattrop'))
+			files.set(path, await readBlameByHandle(path, clientNames));
+	} catch (error) {
+		// A new brick has no index yet.
+		if (!hasErrorCode(error, 'ENOENT')) throw error;
+	}
+	return async obsolete => {
+		let removed = 0;
+		for (const [path, before] of files)
+			for (const [name, value] of await readBlameByHandle(path, obsolete))
+				if (before.get(name)?.equals(value) === true) {
+					await removeXattr(Buffer.from(path), blameXattr(name));
+					removed++;
+				}
+		return removed;
+	};
 };
 
 /** Lists the names of a file's attributes that start with a prefix. */
@@ -83,7 +147,7 @@ export const removeStoredNames = async (
  */
 export const removeBlame = async (file: Buffer, current: readonly string[]): Promise<void> => {
 	for (const name of await listXattrs(file, `trusted.afr.${CLIENT_PREFIX}`))
-		if (!current.some(client => name === `trusted.afr.${client}`)) await removeXattr(file, name);
+		if (!current.some(client => name === blameXattr(client))) await removeXattr(file, name);
 };
 
 /**

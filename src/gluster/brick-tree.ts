@@ -150,18 +150,37 @@ export const resolveGfid = async (directory: string, gfid: string): Promise<Inde
 	}
 };
 
+/**
+ * Yields the gfid handle of every file and directory of a brick.
+ * @throws The system error.
+ */
+export const readHandles = async function* (brick: string): AsyncGenerator<Omit<IndexedFile, 'isDirectory'>> {
+	const listLevel = async (path: string): Promise<string[]> =>
+		(await readdir(path)).filter(name => /^[0-9a-f]{2}$/.test(name)).map(name => join(path, name));
+	for (const first of await listLevel(join(brick, GLUSTERFS_DIRECTORY)))
+		for (const second of await listLevel(first))
+			for (const gfid of await readdir(second)) if (GFID.test(gfid)) yield {gfid, path: join(second, gfid)};
+};
+
 /** `xattrop` lists files for which this brick may blame others; `dirty` lists files with an unfinished transaction. */
 export type IndexName = 'xattrop' | 'dirty';
 
 /**
  * Yields the existing files in an index.
  * @param directory The brick directory.
+ * @param seen Gfids to skip. The others are added.
  * @throws The system error if the brick has no index.
  */
-export const readIndex = async function* (directory: string, name: IndexName): AsyncGenerator<IndexedFile> {
+export const readIndex = async function* (
+	directory: string,
+	name: IndexName,
+	seen = new Set<string>(),
+): AsyncGenerator<IndexedFile> {
 	for (const [i, gfid] of (await readdir(join(directory, INDICES_DIRECTORY, name))).entries()) {
 		if (i % YIELD_EVERY === YIELD_EVERY - 1) await yieldToEventLoop();
-		const file = GFID.test(gfid) ? await resolveGfid(directory, gfid) : undefined;
+		if (!GFID.test(gfid) || seen.has(gfid)) continue;
+		seen.add(gfid);
+		const file = await resolveGfid(directory, gfid);
 		if (file !== undefined) yield file;
 	}
 };

@@ -20,7 +20,7 @@ import {
 	GLUSTERFS_DIRECTORY,
 } from './brick-tree.ts';
 
-export const DIRTY_XATTR = cstring('trusted.afr.dirty');
+const DIRTY_XATTR = cstring('trusted.afr.dirty');
 /** Three 32-bit counters: data, metadata and entries. */
 const DIRTY_BYTES = 12;
 const ENTRY_COUNTER_OFFSET = 8;
@@ -40,7 +40,7 @@ const isGone = (result: number): boolean => result === Errno.ENODATA || result =
  * @returns The 12-byte value; undefined if the attribute or the file does not exist.
  * @throws Any other system error.
  */
-export const readDirtyXattr = async (path: string | Buffer): Promise<Buffer | undefined> => {
+const readDirtyXattr = async (path: string | Buffer): Promise<Buffer | undefined> => {
 	const value = Buffer.alloc(DIRTY_BYTES);
 	const size = await lgetxattr(cstring(path), DIRTY_XATTR, value, value.length);
 	if (size < 0 && !isGone(size)) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
@@ -99,7 +99,7 @@ const GFID_ATTRIBUTE = cstring('trusted.gfid');
 const GFID_BYTES = 16;
 
 /** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
-const readGfid = async (file: string | Buffer): Promise<string | null | undefined> => {
+export const readGfid = async (file: string | Buffer): Promise<string | null | undefined> => {
 	const gfid = Buffer.alloc(GFID_BYTES);
 	const size = await lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid, gfid.length);
 	if (size === GFID_BYTES) return gfid.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');

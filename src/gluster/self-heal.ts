@@ -2,11 +2,13 @@
 import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../system/errors.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {programMissingError, run} from '../system/subprocess/command.ts';
 import {assumeBytePath, type BytePath, joinPath} from '../system/util/byte-path.ts';
 import {
 	logRemedy,
 	getPidFile,
+	getVolfilePath,
 	findDaemonWithVolfile,
 	startDaemon,
 	stopDaemon,
@@ -52,9 +54,11 @@ export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 	});
 };
 
-/** Whether the self-heal daemon is running. */
-export const isShdRunning = async (runDirectory: string): Promise<boolean> =>
-	(await findProcess(getPidFile({runDirectory, name: SHD_NAME}))) !== undefined;
+/** Returns the volfile of the self-heal daemon; undefined if none is running. */
+export const readShdVolfile = async (runDirectory: string): Promise<string | undefined> => {
+	const files = {runDirectory, name: SHD_NAME};
+	return (await findProcess(getPidFile(files))) && readFileOrEmpty(getVolfilePath(files));
+};
 
 /**
  * Stops the self-heal daemon.

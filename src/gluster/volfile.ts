@@ -333,8 +333,17 @@ export const clientVolfile = (options: ClientVolfileOptions): string =>
 		{name: 'top', type: 'debug/io-stats', options: {}, subvolumes: ['utime']},
 	]);
 
+/**
+ * For a self-heal daemon that omits a server. The defaults would erase what the bricks know of that server's missed
+ * changes: the changed names of each healed directory, and the dirty flags of interrupted writes (GLUSTER.md G28).
+ */
+const PARTIAL_AFR_OPTIONS = {'granular-entry-heal': 'off', 'afr-dirty-xattr': 'trusted.afr.unused'};
+
+/** Whether a volfile is from `shdVolfile` with `isPartial`. */
+export const isPartialShdVolfile = (volfile: string): boolean => volfile.includes(' afr-dirty-xattr ');
+
 /** Generates the volfile for a config server's self-heal daemon. Throws like `clientVolfile`. */
-export const shdVolfile = (options: ClientVolfileOptions): string =>
+export const shdVolfile = (options: ClientVolfileOptions, isPartial = false): string =>
 	formatVolfile(
 		buildReplicaGraph(options, {
 			...SHD_AFR_OPTIONS,
@@ -343,6 +352,7 @@ export const shdVolfile = (options: ClientVolfileOptions): string =>
 			'background-self-heal-count': 0,
 			'heal-timeout': HEAL_INTERVAL_S,
 			'shd-max-threads': HEAL_THREADS,
+			...(isPartial && PARTIAL_AFR_OPTIONS),
 		}),
 	);
 

@@ -13,7 +13,7 @@ import {type Overlay} from '../overlay/overlay.ts';
 /** Dependencies of `assembleControlPlane`. */
 export interface ControlPlaneOptions
 	extends
-		Pick<ControllerOptions, 'clusterView' | 'onDecision'>,
+		Pick<ControllerOptions, 'clusterView' | 'onDecision' | 'writeQuorum'>,
 		Pick<CoordinatorOptions, 'discover' | 'resolveOwnAddress' | 'requireIdentical' | 'inspect'> {
 	readonly node: ControllerState;
 	readonly members: () => readonly Member[];

@@ -23,7 +23,7 @@ import {
 	type SeedPort,
 } from './ports.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
-import {type ProbeResult} from './probe.ts';
+import {listConnected, type ProbeResult} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
 import {SwitchoverTracker} from './reconfigure/switching.ts';
 
@@ -78,6 +78,8 @@ export class ControllerState {
 	state: NodeState | undefined;
 	current: GenerationMount | undefined;
 	probe: ProbeResult | undefined;
+	/** The latest probe of a mount of the known server set that is not in use yet. */
+	trialProbe: ProbeResult | undefined;
 	/** When the current mount last responded. */
 	respondedAtMs = 0;
 	/** The number of members including this node, as of the last round of discovery. */
@@ -202,6 +204,11 @@ export class ControllerState {
 	/** Applies `scaleInterval` to a schedule for `repeat`. */
 	scaleSchedule(schedule: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
 		return () => ({...schedule, intervalMs: this.scaleInterval(schedule.intervalMs, beneficiary)});
+	}
+
+	/** See `listConnected`. While nothing is mounted, a trial mount shows the servers, even one that they cannot serve yet. */
+	get connectedServers(): ReadonlySet<NodeUuid> | undefined {
+		return listConnected(this.current === undefined ? this.trialProbe : this.probe);
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */

@@ -4,16 +4,19 @@
  * the server set.
  */
 import createDebug from 'debug';
+import {type GateView} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
+import {type WriteQuorum} from '../membership/replica-status.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {sleep, withTimeout} from '../system/util/wait.ts';
 import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
 import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
+import {HealedQuorum} from './healed-quorum.ts';
 import {HealCounter, type UnblamedRepair, NO_HEALS} from './heal-counter.ts';
 import {
 	isReportedHealthy,
@@ -51,12 +54,15 @@ export interface ControllerOptions {
 	readonly clusterView: () => ClusterView;
 	/** Called whenever the gate was evaluated, even if nothing changed. */
 	readonly onDecision: (decision: ControllerDecision) => void;
+	/** Default: `healed`. */
+	readonly writeQuorum?: WriteQuorum;
 	/** Called when no heals are pending. */
 	readonly repair?: UnblamedRepair;
 }
 
 /** Drives the gate, the read source and the local brick towards the state that the cluster requires. */
 export class Controller {
+	readonly quorum: HealedQuorum;
 	readonly #options: ControllerOptions;
 	readonly #heals: HealCounter;
 	readonly #readSource: ReadSourceSelector;
@@ -84,14 +90,18 @@ export class Controller {
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
 	#previouslyUp: ReadonlySet<NodeUuid> = new Set();
+	/** See `GateView.sockets`. */
+	#sockets: GateView['sockets'];
 	#decision: ControllerDecision;
 
 	constructor(options: ControllerOptions) {
 		this.#options = options;
 		this.#readSource = new ReadSourceSelector(options.node);
 		this.#heals = new HealCounter(options.repair);
+		this.quorum = new HealedQuorum(options.node);
 		options.node.onMountChange = () => {
 			this.#heals.invalidate(); // A count from another set means nothing.
+			this.#sockets = undefined;
 			this.#updateGate();
 		};
 		this.#decision = decideGate(this.#observeState());
@@ -247,7 +257,8 @@ export class Controller {
 			brickFailed: node.problems.has('brick'),
 			brickStuck: this.#brickWatch.isStuck,
 			brickRolledBack: state?.brick != null && state.brick.directory === node.rolledBackBrick,
-			selfHealRunning: !mayHeal || (await node.ports.bricks.isSelfHealRunning()),
+			selfHeal:
+				mayHeal && !this.quorum.replica.isHealing ? await node.ports.bricks.findSelfHeal() : 'managed',
 			isOtherServerDown:
 				mayHeal &&
 				probe?.kind === 'seen' &&
@@ -316,7 +327,6 @@ export class Controller {
 		await this.#probe();
 		this.#brickWatch.update(node);
 		this.#quorumWatch.recordProbe(node.probe);
-		this.#trackServers();
 		this.#updateGate();
 		void this.#countHeals();
 		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#reconcile();
@@ -334,11 +344,13 @@ export class Controller {
 		else if (mount !== undefined) {
 			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
+			const inodes = this.#decision.health === 'healthy' ? undefined : mount.listSockets?.();
 			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS), isRoutine);
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
 				node.probe = probe;
+				this.#sockets = inodes && {pid: mount.clientPid!, inodes};
 				if (probe.kind === 'seen' || probe.kind === 'local') node.respondedAtMs = node.ports.now();
 				node.switching.recordProbe(probe);
 			}
@@ -347,17 +359,16 @@ export class Controller {
 
 	/**
 	 * Waits for a reconcile action and keeps probing the current mount meanwhile. The gate's lease would otherwise
-	 * expire during a slow action, such as the trial mount of a server set whose servers do not respond.
+	 * expire during a slow action, such as the trial mount of a server set whose servers do not respond. A first
+	 * mount may itself depend on the polls that follow each decision (GLUSTER.md G43).
 	 */
 	async #whileProbing(action: Promise<void>): Promise<void> {
 		const {node} = this.#options;
 		const done = action.then(() => true);
-		while (node.current !== undefined) {
-			if (await withTimeout(done, TICK_MS, () => false, node.ports)) return;
+		while (!(await withTimeout(done, TICK_MS, () => false, node.ports))) {
 			await this.#probe();
 			this.#updateGate();
 		}
-		await done;
 	}
 
 	/**
@@ -386,6 +397,8 @@ export class Controller {
 		else if (node.problems.get('mount') === this.#reportedNotJoined) node.problems.delete('mount');
 		this.#reportedNotJoined = notJoined;
 		this.#readSource.choose();
+		this.#trackServers();
+		this.quorum.observe(this.#heals.current);
 		this.#decision = decideGate(this.#observeState());
 		const {gate} = node.ports;
 		// The mirror may serve only behind a closed gate, and a read that fails at a refusing gate is not retried. So the
@@ -401,6 +414,7 @@ export class Controller {
 			unhealed: this.#decision.unhealed,
 			othersInSync: this.#decision.othersInSync,
 			noSpace: this.#decision.noSpace,
+			sockets: this.#decision.unhealed ? this.#sockets : undefined,
 		});
 		if (changed || isHeld) {
 			node.expectMount(this.#decision.gate === 'switching');
@@ -409,6 +423,7 @@ export class Controller {
 			);
 		}
 		onDecision(this.#decision);
+		if (!this.#stopping) void this.#pollReplicas();
 	}
 
 	async #reconcile(): Promise<void> {
@@ -472,6 +487,12 @@ export class Controller {
 			trustsServers && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
 		const changed = await this.#heals.countIfDue(() => ports.now(), set, count);
 		if (changed) this.requestTick();
+	}
+
+	async #pollReplicas(): Promise<void> {
+		if (!(await this.quorum.pollIfDue())) return;
+		this.#heals.expedite();
+		this.#startTick();
 	}
 
 	/** Whether this node is connected to all servers of the set, and they report it as healthy. */
@@ -539,6 +560,7 @@ export class Controller {
 			notMounted,
 			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),
 			heals: this.#heals.heals,
+			lagging: this.#options.writeQuorum === 'connected' ? [] : this.quorum.lagging,
 		};
 	}
 }

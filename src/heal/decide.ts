@@ -1,7 +1,7 @@
 /** Derives the write gate's state, and the reasons for it, from the observed state. Pure. */
 import {type GateState} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {reasonFor} from '../membership/reasons.ts';
+import {describeSplitBrain, reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
@@ -41,6 +41,8 @@ export interface ObservedState {
 	readonly mounting: boolean;
 	/** Undefined while unknown. */
 	readonly heals: HealSummary | undefined;
+	/** See `HealedQuorum.lagging`. Default: none. */
+	readonly lagging?: readonly NodeUuid[] | undefined;
 }
 
 export interface ControllerDecision {
@@ -143,6 +145,15 @@ const decideFromView = (
 	const ownMove = observed.problems.filter(({code}) => code === 'address-changed');
 	const otherProblems = observed.problems.filter(problem => !ownMove.includes(problem));
 	const reasons = [...ownMove, ...down, ...(down.length > 0 ? untrusted : heals), ...otherProblems];
+	const {lagging = []} = observed;
+	if (lagging.length > 0) {
+		const splitBrain = observed.heals?.splitBrain ?? 0;
+		const cause =
+			splitBrain > 0
+				? reasonFor.serverNeeded(mounted, up, describeSplitBrain(splitBrain))
+				: reasonFor.noHealedQuorum(mounted, up, lagging);
+		return closeGate('switching', 'agreed', [cause, ...reasons], fullVerdict);
+	}
 	const unhealed = down.length > 0 || healReasons(observed.heals).length > 0;
 	const full = mounted.servers.filter(({uuid}) => up.has(uuid) && observed.fullServers?.has(uuid) === true);
 	const withSpace = new Set([...up].filter(uuid => observed.fullServers?.has(uuid) !== true));

@@ -5,7 +5,15 @@
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {BackingPool} from '../system/backing/backing.ts';
-import {countBlame, clearBlame, isMarked, markNewBrick, removeStoredNames} from '../gluster/blame.ts';
+import {
+	countBlame,
+	clearBlame,
+	findBlamed,
+	snapshotBlame,
+	isMarked,
+	markNewBrick,
+	removeStoredNames,
+} from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
 	checkBrick,
@@ -24,19 +32,37 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {ClientLog} from '../gluster/client-log.ts';
+import {ClientSockets} from '../gluster/client-sockets.ts';
+import {removeHiddenLinks} from '../gluster/hidden-links.ts';
 import {isIndexEmpty} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
-import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
-import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
+import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
+import {readSyncRecord, writeSyncRecord} from '../gluster/sync-record.ts';
+import {type SyncRecord} from '../membership/replica-status.ts';
+import {countHeals, readShdVolfile, startShd, stopShd} from '../gluster/self-heal.ts';
 import {findDaemonWithVolfile, getVolfilePath} from '../gluster/daemon.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
-import {type BrickPort, type GenerationMount, type HealSummary, type MountPort} from './ports.ts';
+import {
+	type BlameSnapshot,
+	type SelfHealKind,
+	type BrickPort,
+	type GenerationMount,
+	type HealSummary,
+	type MountPort,
+} from './ports.ts';
 import {HekafsError} from '../system/errors.ts';
 import {formatRollbackStamp} from '../membership/rollback-stamp.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, computeSetId, hasServer} from '../membership/server-set.ts';
-import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
+import {
+	brickVolfile,
+	clientName,
+	clientVolfile,
+	countingVolfile,
+	isPartialShdVolfile,
+	shdVolfile,
+} from '../gluster/volfile.ts';
 import {probeBrick} from '../membership/keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../membership/keys/key-store.ts';
 import {pollUntil} from '../system/util/wait.ts';
@@ -72,6 +98,8 @@ export const generationName = (generation: number): string => `gen-${generation}
 /** The path of the brick's log file. */
 export const brickLogPath = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
 const clientLogPath = (logDirectory: string): string => path.join(logDirectory, 'client.log');
+
+const listClientNames = ({servers}: ServerSet): string[] => servers.map(({uuid}) => clientName(uuid));
 
 /** A probe that takes longer marks the mount as unresponsive. */
 const PROBE_TIMEOUT_MS = 2000;
@@ -210,6 +238,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		const backings = new BackingPool({root: mount.directory, connection});
 		const probeBacking = backings.forUser('looks');
 		const log = new ClientLog(clientLogPath(this.#options.logDirectory));
+		const sockets = new ClientSockets();
 		const up = async (skipsRoot = false): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await probeBacking.call(skipsRoot ? 'readPolled' : 'read', [REPLICATE_META, META_MAX_BYTES], {
@@ -245,6 +274,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				async server => this.#canConnect(server, CONNECT_TIMEOUT_MS),
 				() => this.#options.keys.keyring.validKeys.length,
 			),
+			listSockets: () => sockets.listConnected(mount.pid) ?? [],
 			alive: async () => Promise.resolve(mount.alive()),
 			hasDentryCycle: () => log.hasDentryCycle(),
 			kill: async () => mount.kill().catch(() => undefined),
@@ -295,7 +325,6 @@ export class GlusterPorts implements MountPort, BrickPort {
 				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
 				// A full disk must not prevent the start.
 				await removeStoredNames(directory, inspected).catch(() => undefined);
-				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
 				await this.dirtyFlags.clearAll(directory, inspected);
 				await makeSynchronous(directory);
 				// The brick may work even if the disk is still full. Heals that do not finish trigger another attempt.
@@ -329,9 +358,10 @@ export class GlusterPorts implements MountPort, BrickPort {
 		return setBrickAside(directory, this.#options.retiredDirectory);
 	}
 
-	async startSelfHeal(set: ServerSet, under: ServerSet = set): Promise<void> {
+	async startSelfHeal(set: ServerSet, under: ServerSet = set, kind: SelfHealKind = 'full'): Promise<void> {
+		const {addressOf, family, tls} = this;
 		await startShd({
-			volfile: shdVolfile({set, under, addressOf: this.addressOf, family: this.family, tls: this.tls}),
+			volfile: shdVolfile({set, under, addressOf, family, tls}, kind === 'partial'),
 			runDirectory: this.#options.runDirectory,
 			logFile: path.join(this.#options.logDirectory, 'self-heal.log'),
 		});
@@ -341,19 +371,50 @@ export class GlusterPorts implements MountPort, BrickPort {
 		await stopShd(this.#options.runDirectory);
 	}
 
-	async isSelfHealRunning(): Promise<boolean> {
-		return isShdRunning(this.#options.runDirectory);
+	async findSelfHeal(): Promise<SelfHealKind | undefined> {
+		const volfile = await readShdVolfile(this.#options.runDirectory);
+		if (volfile === undefined) return undefined;
+		return isPartialShdVolfile(volfile) ? 'partial' : 'full';
 	}
 
 	async dropBlame(directory: string, joining: NodeUuid, from: ServerSet): Promise<void> {
 		const name = clientName(joining);
-		await dropSavedIndex(directory, name);
-		const current = from.servers.map(({uuid}) => clientName(uuid));
-		await clearBlame(directory, current, await this.inspector.finishForJoin(directory, name));
+		await unmarkOmitted(directory, [name]);
+		await clearBlame(directory, listClientNames(from), await this.inspector.finishForJoin(directory, name));
 	}
 
-	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {
-		await saveIndex(directory, clientName(leaving));
+	async markOmitted(directory: string, omitted: readonly NodeUuid[]): Promise<void> {
+		await markOmitted(directory, omitted.map(clientName));
+	}
+
+	async isIndexComplete(directory: string, set: ServerSet): Promise<boolean> {
+		return (await listOmitted(directory, listClientNames(set))).length === 0;
+	}
+
+	async rebuildIndex(directory: string, set: ServerSet): Promise<void> {
+		await rebuildIndex(directory, listClientNames(set));
+	}
+
+	async unmarkOmitted(directory: string, set: ServerSet): Promise<void> {
+		await unmarkOmitted(directory, listClientNames(set));
+	}
+
+	async findBlamed(directory: string, among: readonly NodeUuid[]): Promise<readonly NodeUuid[]> {
+		const blamed = await findBlamed(directory, among.map(clientName));
+		return among.filter(uuid => blamed.has(clientName(uuid)));
+	}
+
+	async snapshotBlame(directory: string, set: ServerSet): Promise<BlameSnapshot> {
+		const drop = await snapshotBlame(directory, listClientNames(set));
+		return {drop: async servers => drop(servers.map(clientName))};
+	}
+
+	async readSyncRecord(directory: string, set: ServerSet): Promise<SyncRecord> {
+		return readSyncRecord(directory, computeSetId(set));
+	}
+
+	async writeSyncRecord(directory: string, set: ServerSet, record: SyncRecord): Promise<void> {
+		await writeSyncRecord(directory, computeSetId(set), record);
 	}
 
 	async markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void> {
@@ -390,6 +451,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async hasDirtyEntries(directory: string): Promise<boolean> {
 		return this.dirtyFlags.hasSuspects(directory);
 	}
+
+	readonly removeHiddenLinks = removeHiddenLinks;
 
 	async countHeals(
 		set: ServerSet,

@@ -58,6 +58,7 @@ export class HealCounter {
 	#invalidations = 0;
 	/** The debounced result; undefined while unknown. */
 	#result: HealSummary | undefined;
+	#isOutdated = false;
 	readonly #repair: UnblamedRepair;
 
 	constructor(repair: UnblamedRepair = async () => Promise.resolve(0)) {
@@ -70,6 +71,7 @@ export class HealCounter {
 	 */
 	invalidate(): void {
 		this.#invalidations++;
+		this.#isOutdated = true;
 		this.#last = undefined;
 		this.#zeros = 0;
 		this.#nonZeros = AGREEING_COUNTS;
@@ -81,11 +83,13 @@ export class HealCounter {
 	/** Restores the result that the previous hekafsd obtained just before it exited. */
 	restore(heals: HealSummary): void {
 		this.#result = heals;
+		this.#isOutdated = false;
 	}
 
 	/** Accepts the config servers' reports that nothing is pending, instead of counting twice. */
 	assumeClean(nowMs: number): void {
 		this.#result = NO_HEALS;
+		this.#isOutdated = false;
 		this.#zeros = AGREEING_COUNTS;
 		this.#nonZeros = 0;
 		this.#nextAtMs = nowMs + STEADY_INTERVAL_MS;
@@ -99,6 +103,11 @@ export class HealCounter {
 	/** The debounced result; undefined while unknown. */
 	get heals(): HealSummary | undefined {
 		return this.#result;
+	}
+
+	/** Like `heals`, but undefined instead of a result that predates the last `invalidate`. */
+	get current(): HealSummary | undefined {
+		return this.#isOutdated ? undefined : this.#result;
 	}
 
 	/**
@@ -177,6 +186,7 @@ export class HealCounter {
 			this.#result.splitBrain !== this.#last.splitBrain ||
 			this.#result.unreachable !== this.#last.unreachable;
 		this.#result = this.#last;
+		this.#isOutdated = false;
 		return changed;
 	}
 }

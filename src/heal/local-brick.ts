@@ -18,8 +18,8 @@ import {type VoteResponse} from '../membership/vote.ts';
 import {type ControllerState} from './controller-state.ts';
 
 /**
- * Handles `prepare`: records the server set change and stops the brick. Before another server is retired, the brick saves its
- * pending heals. Before a join, it drops its old pending counters for the joining server; this happens under the same hold of the
+ * Handles `prepare`: records the server set change and stops the brick. Before another server is retired, the brick marks that
+ * server as omitted from the heal. Before a join, it drops its old pending counters for the joining server; this happens under the same hold of the
  * brick lock, since the controller may restart the brick right afterwards. A repeated request does not drop the counters
  * if the new brick was marked in between.
  * @returns This server's vote. Unless it is `yes`, the brick is untouched.
@@ -33,10 +33,13 @@ export const prepareForChange = async (node: ControllerState, change: SetChange)
 		await stopIfMismatched(node);
 		const {bricks} = node.ports;
 		const directory = node.state?.brick?.directory;
-		if (directory === undefined || change.subject === node.self) return;
-		// Rolled back while waiting for the lock. The brick still takes writes, so a saved index would be stale.
+		if (directory === undefined) return;
+		// Rolled back while waiting for the lock. The brick still takes writes, and no heal will omit a server.
 		if (!shouldExport(node, change.to)) return;
-		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
+		// The heals behind the fence are counted by the index.
+		await bricks.rebuildIndex(directory, change.to);
+		if (change.subject === node.self) return;
+		if (change.kind !== 'join') return bricks.markOmitted(directory, [change.subject]);
 		if (await bricks.isRunning(change.to, directory)) return;
 		// Old pending counters are indistinguishable from the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;
@@ -101,7 +104,7 @@ export const startHealingFenced = async (
 ): Promise<void> =>
 	node.withBrickLock(async () => {
 		if (!shouldExport(node, to)) throw rolledBackError();
-		await node.ports.bricks.startSelfHeal(isDead ? to : from, to);
+		await node.ports.bricks.startSelfHeal(isDead ? to : from, to, isDead ? 'partial' : 'full');
 	});
 
 /**

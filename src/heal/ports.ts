@@ -6,6 +6,7 @@ import {type Backing} from '../system/backing/backing.ts';
 import {type MirrorState} from '../store/mirror/mirror.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
+import {type ReplicaRequest, type ReplicaStatus, type SyncRecord} from '../membership/replica-status.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest} from '../membership/vote.ts';
 import {setCoalescedTimeout} from '../system/util/repeat.ts';
@@ -56,6 +57,8 @@ export interface GenerationMount {
 	up(skipsRoot?: boolean): Promise<ReadonlySet<NodeUuid>>;
 	/** Lists the servers whose bricks accept a connection. Never rejects. */
 	reachable(): Promise<ReadonlySet<NodeUuid>>;
+	/** Lists the client's connected sockets, by inode number. Absent without a client. */
+	listSockets?(): readonly number[];
 	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
 	/** As `ClientLog.hasDentryCycle`. Absent without a client. */
@@ -72,6 +75,14 @@ export interface MountPort {
 	 * @throws HekafsError HEKAFS_MOUNT_FAILED.
 	 */
 	mount(set: ServerSet): Promise<GenerationMount>;
+}
+
+export type SelfHealKind = 'full' | 'partial';
+
+/** A brick's pending counters at one moment. */
+export interface BlameSnapshot {
+	/** Removes the counters for these servers that have not changed since, and returns their number. */
+	drop(servers: readonly NodeUuid[]): Promise<number>;
 }
 
 /** This node's brick and its self-heal daemon. */
@@ -94,18 +105,33 @@ export interface BrickPort {
 	 */
 	archive(directory: string): Promise<string | undefined>;
 	/**
-	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up, and drops pending
-	 * heals for any other server.
+	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up.
 	 * @param under The server set whose name the bricks export. Default: `set`.
+	 * @param kind `partial` if a server that may return is not in `set`; see `markOmitted`. Default: `full`.
 	 */
-	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
+	startSelfHeal(set: ServerSet, under?: ServerSet, kind?: SelfHealKind): Promise<void>;
 	stopSelfHeal(): Promise<void>;
-	/** Whether a self-heal daemon is running on this node. */
-	isSelfHealRunning(): Promise<boolean>;
+	/** Returns the kind of this node's self-heal daemon; undefined if none is running. */
+	findSelfHeal(): Promise<SelfHealKind | undefined>;
 	/** Removes the stopped brick's pending counters for all servers outside `from`, including `joining`. */
 	dropBlame(directory: string, joining: NodeUuid, from: ServerSet): Promise<void>;
-	/** Saves the brick's index of pending heals. `start` restores it for a server set that includes `leaving`. */
-	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
+	/**
+	 * Records that the brick's index of pending heals may lose its entries for these servers. Must precede the start of
+	 * a partial self-heal daemon on any server, and requires the brick lock.
+	 */
+	markOmitted(directory: string, omitted: readonly NodeUuid[]): Promise<void>;
+	/** Whether no server of the set is marked as omitted. */
+	isIndexComplete(directory: string, set: ServerSet): Promise<boolean>;
+	/** Indexes the brick's blame for the marked servers of the set again. Reads the whole brick if there are any. */
+	rebuildIndex(directory: string, set: ServerSet): Promise<void>;
+	/** Removes the marks after `rebuildIndex`. Requires the brick lock. */
+	unmarkOmitted(directory: string, set: ServerSet): Promise<void>;
+	/** Returns those of the servers that the local brick blames for any entry. */
+	findBlamed(directory: string, among: readonly NodeUuid[]): Promise<readonly NodeUuid[]>;
+	snapshotBlame(directory: string, set: ServerSet): Promise<BlameSnapshot>;
+	/** Returns `NO_SYNC_RECORD` if the brick has no record for this set. */
+	readSyncRecord(directory: string, set: ServerSet): Promise<SyncRecord>;
+	writeSyncRecord(directory: string, set: ServerSet, record: SyncRecord): Promise<void>;
 	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */
 	markNewBrick(set: ServerSet, joining: NodeUuid): Promise<void>;
 	/** Whether this node can connect to the brick of another server. */
@@ -121,6 +147,8 @@ export interface BrickPort {
 	isIndexEmpty(directory: string): Promise<boolean>;
 	/** Whether the brick has dirty entries, whose interrupted changes may have reached only some servers. */
 	hasDirtyEntries(directory: string): Promise<boolean>;
+	/** Removes the links that heals have left outside the brick's tree. Returns whether its link counts are right now. */
+	removeHiddenLinks(directory: string, filesystemId: string, isHealed?: boolean): Promise<boolean>;
 	/**
 	 * Counts pending heals and entries in split brain.
 	 * @param only Restricts the count to these servers. Default: the whole set.
@@ -219,6 +247,8 @@ export interface PeerPort {
 	): Promise<VoteResponse>;
 	/** Requests the number of entries for which a server's brick blames one of `among`. Rejects as `post` does. */
 	countBlame(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[]): Promise<number>;
+	/** Polls a server, with a short timeout and without retries. Rejects as `post` does. */
+	replica(peer: NodeUuid, request: ReplicaRequest): Promise<ReplicaStatus>;
 }
 
 export interface PeerRequest {

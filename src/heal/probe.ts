@@ -33,6 +33,12 @@ export type ProbeResult =
 export const isFullyConnected = (probe: ProbeResult | undefined, set: ServerSet): boolean =>
 	probe?.kind === 'seen' && set.servers.every(({uuid}) => probe.view.up.has(uuid));
 
+/** Returns the servers that a probe has found connected or, if the mount fails, reachable; undefined if it shows neither. */
+export const listConnected = (probe: ProbeResult | undefined): ReadonlySet<NodeUuid> | undefined => {
+	if (probe?.kind === 'failed') return probe.reachable;
+	return probe?.kind === 'seen' ? probe.view.up : undefined;
+};
+
 /**
  * How long writers wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
  * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /"; observed in GlusterFS 10.3). A client that lost its only

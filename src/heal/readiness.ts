@@ -1,7 +1,7 @@
 /**
  * The conditions that every node must confirm before any node is `healthy`. All bricks hold the node's locks, so that
  * the next server can be restarted safely (ADR-0070). The node's brick has no dirty entries from a power failure
- * (ADR-0069).
+ * (ADR-0069), and its index of pending heals is complete (ADR-0100).
  */
 import pLimit from 'p-limit';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
@@ -34,6 +34,8 @@ export const requireReady = async (node: ControllerState): Promise<void> => {
 	const directory = state?.brick?.directory;
 	if (directory !== undefined && (await ports.bricks.hasDirtyEntries(directory)))
 		throw dirtyEntriesError(self);
+	if (state?.brick != null && !(await ports.bricks.isIndexComplete(state.brick.directory, state.set)))
+		throw new HekafsError('HEKAFS_BUSY', `server ${self} has not listed all of its pending heals yet`);
 	// Bricks stop during a change of the server set. A lock reclaimed at that moment would count as lost, although no
 	// other node can take it. A node with neither brick nor locks has nothing to confirm: it grants no lock before its
 	// switchover, which may be deferred.

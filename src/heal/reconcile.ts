@@ -19,6 +19,7 @@ import {
 	waitUntilVerified,
 } from './switch-mount.ts';
 import {finalizeChange, finalizeBootstrap} from './reconfigure/finalize.ts';
+import {type SelfHealKind} from './ports.ts';
 import {type ProbeResult} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {
@@ -59,8 +60,8 @@ export interface ReconcileInput {
 	readonly brickStuck: boolean;
 	/** Whether the brick was rolled back. */
 	readonly brickRolledBack: boolean;
-	/** Whether the self-heal daemon is running. */
-	readonly selfHealRunning: boolean;
+	/** The running self-heal daemon; `managed` if there should be none, or `ReplicaSynchronizer` runs it. */
+	readonly selfHeal: SelfHealKind | 'managed' | undefined;
 	/** Whether the current mount has quorum, but lacks a server other than this one. */
 	readonly isOtherServerDown: boolean;
 	/** Whether the pending change has lost its coordinator. */
@@ -88,15 +89,16 @@ const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: S
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
 
 /**
- * While a server is down, the self-heal daemon heals nothing (GLUSTER.md G28), but still locks and inspects the whole
+ * While a server is down, the full self-heal daemon heals nothing (GLUSTER.md G28), but still locks and inspects the whole
  * growing backlog in each sweep, which can saturate the remaining servers.
  */
 const chooseSelfHealAction = (
-	{selfHealRunning, isOtherServerDown}: ReconcileInput,
+	{selfHeal, isOtherServerDown}: ReconcileInput,
 	set: ServerSet,
 ): ReconcileAction => {
-	if (isOtherServerDown) return {kind: selfHealRunning ? 'stop-self-heal' : 'none'};
-	return selfHealRunning ? {kind: 'none'} : {kind: 'start-self-heal', set};
+	if (selfHeal === 'managed') return {kind: 'none'};
+	if (isOtherServerDown) return {kind: selfHeal === undefined ? 'none' : 'stop-self-heal'};
+	return selfHeal === 'full' ? {kind: 'none'} : {kind: 'start-self-heal', set};
 };
 
 /** Chooses the most urgent reconcile action. Pure. */
@@ -152,7 +154,7 @@ export const describeAction = (action: ReconcileAction): string => {
 		case 'start-self-heal':
 			return "start this node's self-heal daemon";
 		case 'stop-self-heal':
-			return "stop this node's self-heal daemon, which cannot heal while a server is down";
+			return "stop this node's self-heal daemon, which has nothing to heal until a server returns";
 		case 'become-retired':
 			return `stop serving and archive ${action.directory}: this node is not a server of epoch ${action.set.epoch}`;
 		case 'settle':
@@ -250,7 +252,7 @@ export const runAction = async (
 			case 'reconnect':
 				await reconnect(node, action.set);
 				// The servers may have new addresses. A daemon with the right volfile keeps running.
-				if (await node.ports.bricks.isSelfHealRunning()) await startSelfHeal(node, action.set);
+				if ((await node.ports.bricks.findSelfHeal()) === 'full') await startSelfHeal(node, action.set);
 				break;
 		}
 		if (isRepeated) node.ports.log(`${description}: done`);

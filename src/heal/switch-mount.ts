@@ -209,6 +209,7 @@ export const waitUntilVerified = async (
 	for (;;) {
 		const probe = await probeMount(mount);
 		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
+		if (node.state !== undefined && isSameSet(mount.set!, node.state.set)) node.trialProbe = probe;
 		const verdict: Verdict = probe.kind === 'seen' ? verifyMount(probe.view) : {kind: 'unknown', reasons: []};
 		if (verdict.kind !== 'unknown' || shouldStop(probe)) return {probe, verdict};
 		const missing = reportMissingServers(node, probe, node.ports.now() - startMs);

@@ -407,6 +407,14 @@ export const CATALOGUE = {
 			'Start the server that the reason names. If it is lost, [recover](RECOVERY.md#recovering-a-cluster).',
 		],
 	},
+	'no-healed-quorum': {
+		reason: 'refusing',
+		finding: ['agreement', 'problem', 'writes wait for the heal, and are then refused'],
+		help: [
+			'A server is down, and another has yet to be healed.',
+			'Wait, or see [A heal that blocks writes](#a-heal-that-blocks-writes).',
+		],
+	},
 	'no-quorum': {
 		reason: 'refusing',
 		finding: ['agreement', 'problem', 'writes are refused, and reads are served from the local mirror'],

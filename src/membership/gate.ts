@@ -3,7 +3,7 @@
  * worker threads read it. Only the main thread writes it: heal/controller.ts opens and closes it, and
  * heal/controller-state.ts closes it for a change of the server set. The initial state is `refusing`. If the
  * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused
- * (invariant P3).
+ * (invariant P3). The one exception is `enter`, which closes a gate whose `sockets` are gone.
  */
 import {steadyMs} from '../system/util/steady-clock.ts';
 import {type Generation} from './ids.ts';
@@ -28,6 +28,11 @@ export interface GateView {
 	readonly othersInSync?: boolean | undefined;
 	/** Whether an open gate admits no new data, because no quorum of the servers has space. Default: false. */
 	readonly noSpace?: boolean | undefined;
+	/**
+	 * The GlusterFS client's connected sockets, by inode number, from before the probe that has opened the gate. Set while
+	 * the loss of a brick could leave no healed quorum, so that no write gets in before the next probe (invariant P20).
+	 */
+	readonly sockets?: {readonly pid: number; readonly inodes: readonly number[]} | undefined;
 }
 
 const STATE = 0;
@@ -48,7 +53,16 @@ const NO_SPACE = 10;
 const OVERSIZED_XATTRS = 11;
 /** Negated while the connected bricks are not in sync. */
 const SYNC_EPOCH = 12;
-const SLOT_COUNT = 13;
+const CLIENT_PID = 13;
+/** The first of `SOCKETS_MAX` slots; unused ones are 0. */
+const SOCKETS = 14;
+const SOCKETS_MAX = 16;
+const SLOT_COUNT = SOCKETS + SOCKETS_MAX;
+
+/** Lists the connected sockets of a process; see `ClientSockets`. */
+interface SocketLister {
+	listConnected(pid: number): readonly number[] | undefined;
+}
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -61,8 +75,11 @@ export const createGateBuffer = (): SharedArrayBuffer =>
 export class GateReader {
 	protected readonly slots: Int32Array;
 	readonly #now: () => number;
+	readonly #sockets: SocketLister | undefined;
 
-	constructor(buffer: SharedArrayBuffer, now: () => number = steadyMs) {
+	/** @param sockets Without it, `GateView.sockets` is ignored. */
+	constructor(buffer: SharedArrayBuffer, now: () => number = steadyMs, sockets?: SocketLister) {
+		this.#sockets = sockets;
 		this.slots = new Int32Array(buffer);
 		this.#now = now;
 	}
@@ -136,6 +153,7 @@ export class GateReader {
 	enter(waitMs: number): number {
 		for (;;) {
 			const changes = Atomics.load(this.slots, CHANGES);
+			this.#closeIfDisconnected();
 			Atomics.add(this.slots, IN_FLIGHT, 1);
 			const state = this.state;
 			if (state === 'open') return Atomics.load(this.slots, GENERATION);
@@ -146,6 +164,15 @@ export class GateReader {
 			if (state === 'refusing' || remainingMs <= 0) return 0;
 			Atomics.wait(this.slots, CHANGES, changes, remainingMs);
 		}
+	}
+
+	#closeIfDisconnected(): void {
+		const pid = Atomics.load(this.slots, CLIENT_PID);
+		if (pid === 0 || this.#sockets === undefined || this.#readStoredState() !== 'open') return;
+		const connected = this.#sockets.listConnected(pid)?.map(inode => inode | 0) ?? [];
+		if (this.slots.subarray(SOCKETS).every(inode => inode === 0 || connected.includes(inode))) return;
+		Atomics.store(this.slots, SWITCHING_SINCE, this.#now());
+		Atomics.compareExchange(this.slots, STATE, STATES.indexOf('open'), STATES.indexOf('switching'));
 	}
 
 	/** Ends a mutation that `enter` admitted. */
@@ -163,8 +190,12 @@ export class GateReader {
 export class Gate extends GateReader {
 	readonly #clock: () => number;
 
-	constructor(buffer: SharedArrayBuffer = createGateBuffer(), now: () => number = steadyMs) {
-		super(buffer, now);
+	constructor(
+		buffer: SharedArrayBuffer = createGateBuffer(),
+		now: () => number = steadyMs,
+		sockets?: SocketLister,
+	) {
+		super(buffer, now, sockets);
 		this.#clock = now;
 		this.buffer = buffer;
 	}
@@ -191,6 +222,9 @@ export class Gate extends GateReader {
 		Atomics.store(this.slots, DEGRADED, view.degraded ? 1 : 0);
 		Atomics.store(this.slots, UNHEALED, view.unhealed ? 1 : 0);
 		Atomics.store(this.slots, NO_SPACE, view.noSpace === true ? 1 : 0);
+		Atomics.store(this.slots, CLIENT_PID, view.sockets?.pid ?? 0);
+		for (let i = 0; i < SOCKETS_MAX; i++)
+			Atomics.store(this.slots, SOCKETS + i, view.sockets?.inodes[i] ?? 0);
 		this.renew();
 		if (view.state === 'open') Atomics.store(this.slots, STATE, STATES.indexOf('open'));
 		const changed =
@@ -199,7 +233,8 @@ export class Gate extends GateReader {
 			before.epoch !== (view.epoch | 0) ||
 			before.degraded !== view.degraded ||
 			before.noSpace !== (view.noSpace === true);
-		if (changed) {
+		// A mutation may have closed the gate during this call, and then waits for it to open.
+		if (changed || view.sockets !== undefined) {
 			Atomics.add(this.slots, CHANGES, 1);
 			Atomics.notify(this.slots, CHANGES);
 		}

@@ -187,6 +187,17 @@ export const reasonFor = {
 			{subject: down.map(toSubject)[0]},
 		);
 	},
+	/** @param lagging The connected servers that may lack changes. */
+	noHealedQuorum: (set: ServerSet, up: ReadonlySet<NodeUuid>, lagging: readonly NodeUuid[]) => {
+		const list = (servers: readonly Server[]): string => servers.map(({address}) => address).join(', ');
+		const down = set.servers.filter(s => !up.has(s.uuid));
+		return reason(
+			'no-healed-quorum',
+			`too few of the running config servers are fully healed: ${list(set.servers.filter(s => lagging.includes(s.uuid)))} may lack changes, and ${list(down)} ${down.length === 1 ? 'is' : 'are'} down`,
+			`Wait: the running servers heal each other. If this persists, start hekafsd on ${list(down)}, or set \`write-quorum = connected\` on this node and run \`hfs_config reload\`, which risks a split brain.`,
+			{subject: down.map(toSubject)[0]},
+		);
+	},
 	recoveredElsewhere: (set: ServerSet) =>
 		reason(
 			'epoch-differs',

@@ -220,7 +220,7 @@ export class Guard {
 			if (isAttempted) lost = result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
 			// A change that was never attempted has certainly had no effect.
-			if (!this.#isRetryable(result) || !retryDeadline.allowsRetry(generation, result === EIO))
+			if (!this.#isRetryable(result) || !retryDeadline.allowsRetry(generation, this.#awaitsRepair(result)))
 				return lost ?? EROFS;
 			if (this.#gate.state === 'open') backOff(result);
 		}
@@ -261,6 +261,11 @@ export class Guard {
 	#mapError<T>(generation: number, result: T): T | Errno {
 		if (result === ENODATA && !this.#isForXattr) return ENOTCONN;
 		return result === EXDEV && this.#root.generation !== generation ? ENOTCONN : result;
+	}
+
+	/** Whether an error may end with a repair of split brain, or with the heal of a brick that lacks the file. */
+	#awaitsRepair(result: unknown): boolean {
+		return result === EIO || (result === ENOTCONN && this.#gate.view().unhealed);
 	}
 
 	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */
@@ -304,7 +309,7 @@ export class Guard {
 			// Check `moved` last: the mirror becomes current before the gate starts refusing.
 			if (!this.#isRetryable(result) && !this.#isMirrorReturning(result) && !moved()) return result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
-			if (!retryDeadline.allowsRetry(generation, result === EIO)) return result;
+			if (!retryDeadline.allowsRetry(generation, this.#awaitsRepair(result))) return result;
 			if (moved()) continue;
 			if (this.#gate.state !== 'switching') backOff(result);
 			else if (!this.awaitSwitch() && !moved()) return result;

@@ -1,4 +1,6 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
+import {ClientSockets} from '../gluster/client-sockets.ts';
+import {steadyMs} from '../system/util/steady-clock.ts';
 import {AnnouncementTable, createAnnouncementBuffer} from '../store/lease/announcement-table.ts';
 import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
@@ -117,7 +119,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 	const inodes = new InodeTable(state);
 	const inoOf = inodes.getIno;
 	return {
-		gate: new GateReader(state.gate),
+		gate: new GateReader(state.gate, steadyMs, new ClientSockets()),
 		inodes,
 		handles: new HandleTable(state),
 		held: new HeldLocks(state),

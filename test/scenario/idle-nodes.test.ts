@@ -101,6 +101,7 @@ test('a node that is used during the change switches as soon as a server has the
 	void run.begin(RETIRE);
 	await run.advance(10_000, () => used.node.switching.isDeferred);
 	markInUse(used);
+	await run.advance(10_000, () => hasSwitched(run.cluster.daemon(3)));
 	await run.advance(5000, () => hasSwitched(used));
 	t.true(hasSwitched(used));
 });

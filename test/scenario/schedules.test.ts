@@ -116,7 +116,7 @@ const FOUND_BY: Record<keyof typeof PLANTED_BUGS, Schedule | number> = {
 	'the set record is written to one brick instead of a quorum': 2,
 	'a joining server reuses its stale brick': 11,
 	'pending heals are not checked behind the fence': scripted.UNHEALED_RETIREMENT,
-	'the heal index is not saved before a dead server is retired': scripted.ROLLED_BACK_RETIREMENT,
+	'the heal index is not marked before a heal omits a server': scripted.ROLLED_BACK_RETIREMENT,
 	'one vote decides a change': scripted.PARTITION_BEFORE_VOTE,
 	'a server rolls back an interrupted change without a vote': scripted.PARTITION_AFTER_VOTE,
 	'a joining server comes first in the set': 54,

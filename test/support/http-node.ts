@@ -235,6 +235,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		scrubber: {handleRequest: refuse},
 		deployments: {awaitHooks: refuse, getHookResults: refuse},
 		bricks: {inspect: refuse},
+		replica: {handle: refuse},
 		seeds: {mirror: refuse, brick: refuse},
 		recovery: {
 			sendTree: refuse,

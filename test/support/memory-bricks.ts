@@ -2,7 +2,8 @@
  * In-memory bricks and a client that replicates as GlusterFS does (docs/design/GLUSTER.md): it matches the export name,
  * applies quorum with a tie-breaker, and blames only servers of the set that missed a write.
  */
-import {type NodeUuid} from '../../src/membership/ids.ts';
+import {type NodeUuid, type SetId} from '../../src/membership/ids.ts';
+import {type SyncRecord} from '../../src/membership/replica-status.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 
 export type Entry =
@@ -13,19 +14,26 @@ export type Entry =
 /** A brick directory, which survives every crash. */
 export class BrickDisk {
 	readonly entries = new Map<string, Entry>();
-	/** The paths that each server has missed, according to this brick: `trusted.afr.cfs-<uuid>` and its index. */
-	readonly blame = new Map<NodeUuid, Set<string>>();
-	/** The pending heals saved for each retiring server, as in src/gluster/saved-index.ts. */
-	readonly saved = new Map<NodeUuid, readonly string[]>();
+	/** The counter of each path that a server has missed, according to this brick: `trusted.afr.cfs-<uuid>`. */
+	readonly blame = new Map<NodeUuid, Map<string, number>>();
+	/** The blamed paths that a partial self-heal daemon has dropped from the index (src/gluster/heal-index.ts). */
+	readonly unindexed = new Set<string>();
+	readonly omitted = new Set<NodeUuid>();
+	syncRecord: {readonly setId: SetId; readonly record: SyncRecord} | undefined;
+
+	/** Lists the paths that blame a server and are in the index. */
+	listIndexed(server: NodeUuid): string[] {
+		return [...(this.blame.get(server)?.keys() ?? [])].filter(path => !this.unindexed.has(path));
+	}
 
 	blames(server: NodeUuid, path: string): boolean {
 		return this.blame.get(server)?.has(path) ?? false;
 	}
 
 	addBlame(server: NodeUuid, path: string): void {
-		const paths = this.blame.get(server);
-		if (paths === undefined) this.blame.set(server, new Set([path]));
-		else paths.add(path);
+		const counters = this.blame.get(server) ?? new Map<string, number>();
+		this.blame.set(server, counters.set(path, (counters.get(path) ?? 0) + 1));
+		this.unindexed.delete(path);
 	}
 
 	put(path: string, entry: Entry | undefined): void {
@@ -205,7 +213,7 @@ export const countBlame = (
 	let entries = 0;
 	for (const {brick} of connectedBricks) {
 		const own = new Set<string>();
-		for (const uuid of only) for (const path of brick.disk.blame.get(uuid) ?? []) own.add(path);
+		for (const uuid of only) for (const path of brick.disk.listIndexed(uuid)) own.add(path);
 		entries += own.size;
 		for (const path of own) pending.add(path);
 	}
@@ -218,7 +226,7 @@ export const countBlame = (
 
 /** Counts the paths for which a brick blames any of these servers. */
 export const countBlamedPaths = (disk: BrickDisk, among: readonly NodeUuid[]): number =>
-	new Set(among.flatMap(server => [...(disk.blame.get(server) ?? [])])).size;
+	new Set(among.flatMap(server => disk.listIndexed(server))).size;
 
 /**
  * Runs one pass of a self-heal daemon: heals the entries for which the local brick blames others, but only if all
@@ -226,23 +234,20 @@ export const countBlamedPaths = (disk: BrickDisk, among: readonly NodeUuid[]): n
  */
 export const runHealPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, limit: number): number => {
 	const connectedBricks = client.connectedBricks();
+	if (connectedBricks.length < set.servers.length) return 0;
 	let healed = 0;
-	for (const [uuid, paths] of own.blame) {
-		if (!set.servers.some(server => server.uuid === uuid)) {
-			own.blame.delete(uuid);
-			continue;
-		}
-		const sink = connectedBricks.find(l => l.uuid === uuid);
-		if (sink === undefined || connectedBricks.length < set.servers.length) continue;
-		for (const path of [...paths]) {
-			if (healed >= limit) return healed;
+	for (const sink of connectedBricks)
+		for (const path of own.listIndexed(sink.uuid)) {
 			const source = client.sources(path, connectedBricks)[0];
-			if (source === undefined) continue;
+			if (source === undefined || healed >= limit) continue;
 			sink.brick.disk.put(path, source.brick.disk.entries.get(path));
-			for (const {brick} of connectedBricks) brick.disk.blame.get(uuid)?.delete(path);
+			for (const {brick} of connectedBricks) brick.disk.blame.get(sink.uuid)?.delete(path);
 			healed++;
 		}
-	}
+	// Each brick drops an entry from its index once the counters of the daemon's servers are zero.
+	for (const path of [...own.blame.keys()].flatMap(uuid => own.listIndexed(uuid)))
+		for (const {brick} of connectedBricks)
+			if (!set.servers.some(({uuid}) => brick.disk.blames(uuid, path))) brick.disk.unindexed.add(path);
 	return healed;
 };
 

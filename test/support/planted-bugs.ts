@@ -120,8 +120,8 @@ export const PLANTED_BUGS = {
 	'pending heals are not checked behind the fence'({node}) {
 		node.ports.bricks.countBlame = async () => Promise.resolve(0);
 	},
-	'the heal index is not saved before a dead server is retired'({node}) {
-		node.ports.bricks.saveIndex = async () => Promise.resolve();
+	'the heal index is not marked before a heal omits a server'({node}) {
+		node.ports.bricks.markOmitted = async () => Promise.resolve();
 	},
 	'one vote decides a change'({node}, {machines}) {
 		wrap(node.ports.peers, 'request', request => async (peer, change, command) => {

@@ -47,11 +47,13 @@ export const UNHEALED_RETIREMENT = script(3, [1, 2], async run => {
 	await run.advanceToStep('unlock');
 });
 
-/** The retirement of dead server 3 heals server 2 behind the fence and is then rolled back. Server 3 returns. */
+/** Server 2 is healed without server 3, which misses a write in flight. Its retirement is rolled back, and it returns. */
 export const ROLLED_BACK_RETIREMENT = script(4, [1, 2, 3], async run => {
 	await powerOff(run, 2);
 	run.start(2);
+	await run.advance(5000, () => run.cluster.daemon(1).overlay!.client.connectedBricks().length === 3);
 	run.cluster.powerOff(3);
+	run.cluster.daemon(1).overlay!.client.write('once', {kind: 'file', data: ''});
 	await run.advance(NOTICE_MS);
 	run.submit({kind: 'retire', node: 4, subject: 3});
 	await run.advanceToStep('mountMaintenance');

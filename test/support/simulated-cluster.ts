@@ -33,6 +33,7 @@ export interface ClusterOptions {
 
 const NETWORK_LATENCY_MS = 3;
 /** Time until a request to an unreachable peer fails. */
+const REPLICA_TIMEOUT_MS = 1000;
 const REFUSED_MS = 500;
 const REQUEST_TIMEOUT_MS = 40_000;
 
@@ -251,7 +252,9 @@ export class SimulatedCluster {
 				this.clock.after(REFUSED_MS, () => reject(unreachable()));
 				return;
 			}
-			this.clock.after(REQUEST_TIMEOUT_MS, () => reject(unreachable()));
+			this.clock.after(request.kind === 'replica' ? REPLICA_TIMEOUT_MS : REQUEST_TIMEOUT_MS, () =>
+				reject(unreachable()),
+			);
 			if (typeof delivery === 'object' && 'duplicateAfterMs' in delivery)
 				this.clock.after(delivery.duplicateAfterMs, () => {
 					this.#reachableDaemon(from, to)

@@ -19,6 +19,7 @@ import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
+import {type ReplicaRequest, type ReplicaStatus} from '../../src/membership/replica-status.ts';
 import {type VoteResponse} from '../../src/membership/vote.ts';
 import {NotConnected, type ReplicaClient} from './memory-bricks.ts';
 import {type EffectRunner, memoryStore, noBacking} from './memory-store.ts';
@@ -49,6 +50,7 @@ export interface DaemonEnvironment {
 /** A request from one daemon to another. */
 export type SimulatedMessage =
 	| PeerRequest
+	| ({readonly kind: 'replica'} & ReplicaRequest)
 	| {readonly kind: 'change'; readonly change: SetChange; readonly question: ChangeCommand};
 
 const messageName = (message: SimulatedMessage): string =>
@@ -123,6 +125,8 @@ export class SimulatedDaemon {
 					const reply = await this.#post(peer, {kind: 'change', change, question});
 					return (reply as {entries: number}).entries;
 				},
+				replica: async (peer, request) =>
+					(await this.#post(peer, {kind: 'replica', ...request})) as ReplicaStatus,
 			},
 			log: text => env.log(this, text),
 			now: env.now,
@@ -189,6 +193,8 @@ export class SimulatedDaemon {
 				return this.peers.change({...message, reason: 'a change'});
 			case 'adopt':
 				return this.peers.adopt({set: message.set, reason: 'a change'});
+			case 'replica':
+				return this.loop.quorum.replica.handle(message);
 			case 'locks':
 				return this.peers.locks({set: message.set, reason: 'a change'});
 		}

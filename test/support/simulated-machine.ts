@@ -1,8 +1,15 @@
 /** A simulated machine. Its disks and state file survive crashes; its processes do not. */
 import {formatNodeState, type NodeState, parseNodeState} from '../../src/membership/node-state.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
-import {type ServerSet} from '../../src/membership/server-set.ts';
-import {type BrickPort, type HealSummary, type SeedPort} from '../../src/heal/ports.ts';
+import {NO_SYNC_RECORD} from '../../src/membership/replica-status.ts';
+import {computeSetId, type ServerSet} from '../../src/membership/server-set.ts';
+import {
+	type BlameSnapshot,
+	type BrickPort,
+	type HealSummary,
+	type SeedPort,
+	type SelfHealKind,
+} from '../../src/heal/ports.ts';
 import {type StateStore} from '../../src/heal/node-state-store.ts';
 import {
 	countBlamedPaths,
@@ -31,6 +38,21 @@ const HEAL_MS = 1000;
 /** Number of entries that a self-heal daemon heals in one pass. */
 const HEALS_PER_PASS = 5;
 
+const snapshotBlame = (disk: BrickDisk, runWrite: EffectRunner): BlameSnapshot => {
+	const before = structuredClone(disk.blame);
+	return {
+		drop: async servers =>
+			runWrite('drop obsolete blame', () => {
+				let dropped = 0;
+				for (const uuid of servers)
+					for (const [path, counter] of before.get(uuid) ?? [])
+						if (disk.blame.get(uuid)?.get(path) === counter)
+							dropped += Number(disk.blame.get(uuid)!.delete(path));
+				return dropped;
+			}),
+	};
+};
+
 /** One node's disks and GlusterFS processes. */
 export class SimulatedMachine {
 	readonly uuid: NodeUuid;
@@ -38,7 +60,7 @@ export class SimulatedMachine {
 	readonly #env: MachineEnvironment;
 	on = true;
 	brick: BrickProcess | undefined;
-	selfHeal: {readonly set: ServerSet; readonly under: ServerSet} | undefined;
+	selfHeal: {readonly set: ServerSet; readonly under: ServerSet; readonly kind: SelfHealKind} | undefined;
 	readonly directories = new Map<string, BrickDisk>();
 	/**
 	 * Whether the brick's disk has failed, so that nothing can be created or renamed there. The state file is on another
@@ -95,6 +117,9 @@ export class SimulatedMachine {
 	/** Creates the port for the machine's brick and self-heal daemon. */
 	bricks(runWrite: EffectRunner): BrickPort {
 		const {client, changed} = this.#env;
+		const disk = (directory: string): BrickDisk => this.directories.get(directory)!;
+		const isComplete = (directory: string, {servers}: ServerSet): boolean =>
+			!servers.some(({uuid}) => disk(directory).omitted.has(uuid));
 		return {
 			port: BRICK_PORT,
 			prepare: async set => runWrite('prepare', () => this.#prepare(set)),
@@ -108,31 +133,48 @@ export class SimulatedMachine {
 				// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 				(async () => this.brick?.name === this.#env.exportName(set) && this.brick.directory === directory)(),
 			archive: async directory => runWrite('archive', () => this.#archive(directory)),
-			startSelfHeal: async (set, under = set) =>
-				runWrite('start self-heal', () => void (this.selfHeal = {set, under})),
+			startSelfHeal: async (set, under = set, kind = 'full') =>
+				runWrite('start self-heal', () => void (this.selfHeal = {set, under, kind})),
 			stopSelfHeal: async () => runWrite('stop self-heal', () => void (this.selfHeal = undefined)),
-			isSelfHealRunning: async () => Promise.resolve(this.selfHeal !== undefined),
+			findSelfHeal: async () => Promise.resolve(this.selfHeal?.kind),
 			dropBlame: async (directory, joining) =>
 				runWrite('drop blame', () => {
-					const {blame, saved} = this.directories.get(directory)!;
-					saved.delete(joining);
-					blame.delete(joining);
+					disk(directory).omitted.delete(joining);
+					disk(directory).blame.delete(joining);
 				}),
-			saveIndex: async (directory, leaving) =>
-				runWrite('save index', () => {
-					const {blame, saved} = this.directories.get(directory)!;
-					if (!saved.has(leaving)) saved.set(leaving, [...(blame.get(leaving) ?? [])]);
+			markOmitted: async (directory, omitted) =>
+				runWrite('mark omitted', () => {
+					for (const uuid of omitted) disk(directory).omitted.add(uuid);
 				}),
+			isIndexComplete: async (directory, set) => Promise.resolve(isComplete(directory, set)),
+			rebuildIndex: async (directory, set) => {
+				if (!isComplete(directory, set))
+					await runWrite('rebuild index', () => disk(directory).unindexed.clear());
+			},
+			unmarkOmitted: async (directory, {servers}) =>
+				runWrite('unmark omitted', () => {
+					for (const {uuid} of servers) disk(directory).omitted.delete(uuid);
+				}),
+			findBlamed: async (directory, among) =>
+				Promise.resolve(among.filter(uuid => disk(directory).listIndexed(uuid).length > 0)),
+			snapshotBlame: async directory => Promise.resolve(snapshotBlame(disk(directory), runWrite)),
+			readSyncRecord: async (directory, set) => {
+				const {syncRecord} = disk(directory);
+				return Promise.resolve(syncRecord?.setId === computeSetId(set) ? syncRecord.record : NO_SYNC_RECORD);
+			},
+			writeSyncRecord: async (directory, set, record) =>
+				runWrite('sync record', () => void (disk(directory).syncRecord = {setId: computeSetId(set), record})),
 			markNewBrick: async (set, joining) =>
 				runWrite('mark', () => markNew(client(set, this.uuid), set, joining)),
 			canReach: async () => Promise.resolve(!this.isFirewalled),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
+			isMarked: async (directory, joining) => isMarked(disk(directory), joining),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			countBlame: async (directory, among) => countBlamedPaths(this.directories.get(directory)!, among),
+			countBlame: async (directory, among) => countBlamedPaths(disk(directory), among),
 			isIndexEmpty: async directory =>
-				Promise.resolve([...this.directories.get(directory)!.blame.values()].every(({size}) => size === 0)),
+				Promise.resolve(countBlamedPaths(disk(directory), [...disk(directory).blame.keys()]) === 0),
 			hasDirtyEntries: async () => Promise.resolve(false),
+			removeHiddenLinks: async () => Promise.resolve(true),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			countHeals: async (set, only, under): Promise<HealSummary> =>
 				countBlame(client(set, this.uuid, under), set, only),
@@ -172,10 +214,6 @@ export class SimulatedMachine {
 		if (disk === undefined) throw new Error(`there is no brick directory ${directory}`);
 		const name = this.#env.exportName(set);
 		if (this.brick?.name === name && this.brick.directory === directory) return;
-		for (const {uuid} of set.servers) {
-			for (const path of disk.saved.get(uuid) ?? []) disk.addBlame(uuid, path);
-			disk.saved.delete(uuid);
-		}
 		this.brick = {name, directory, disk, startedAtMs: this.#env.now(), locks: new Map()};
 		this.#env.changed();
 	}

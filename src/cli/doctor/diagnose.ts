@@ -54,6 +54,7 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'server-down': ['ipv6-disabled', 'node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
 	'no-quorum': [...NODE_UNREACHABLE.filter(code => !MAYBE_LOST.includes(code)), 'not-a-member'],
 	'server-needed': BAD_LINK,
+	'no-healed-quorum': BAD_LINK,
 	'epoch-differs': ['not-a-member'],
 	'not-joined': ['not-a-member'],
 	'heal-stalled': ['disk-full', 'inodes-full'],

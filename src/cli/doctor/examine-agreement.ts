@@ -181,6 +181,7 @@ const chooseRemedy = (
 			);
 		case 'server-down':
 		case 'server-needed':
+		case 'no-healed-quorum':
 			return reason.subject?.address === undefined
 				? localRemedy(null, reason.remedy)
 				: remoteRemedy(reason.subject.address, REMOTE_START_HEKAFSD, 'Start hekafsd.');

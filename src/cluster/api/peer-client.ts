@@ -40,6 +40,9 @@ const VOTE_TIMEOUT_MS = 8000;
 /** A server that polls all nodes may have to wait for the current round to end, and then for a hung node. */
 const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 
+/** Writers may be waiting, and the poll of a server that has just failed delays the next one. */
+const REPLICA_TIMEOUT_MS = 1000;
+
 /** A download fails after this long without data or an interim response. */
 const DOWNLOAD_STALL_MS = 60_000;
 
@@ -238,7 +241,7 @@ export class PeerClient {
  * Builds the port through which a reconfiguration sends its requests.
  * @param self The sending node.
  */
-export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): PeerPort => {
+export const createPeerPort = (client: Pick<PeerClient, 'send' | 'sendOnce'>, self: NodeUuid): PeerPort => {
 	const reason = `node ${self} changes the server set`;
 	return {
 		post: async (peer, {kind, ...request}) => {
@@ -259,6 +262,7 @@ export const createPeerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid)
 			if (reply.kind !== 'blames') throw wrongReplyError();
 			return reply.entries;
 		},
+		replica: async (peer, request) => client.sendOnce(peer, '/v1/peer/replica', request, REPLICA_TIMEOUT_MS),
 	};
 };
 

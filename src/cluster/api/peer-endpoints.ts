@@ -11,6 +11,7 @@ import {
 	syncReplySchema,
 } from '../../membership/keys/keyring-sync.ts';
 import {keyRecordsSchema, MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
+import {replicaRequestSchema, replicaStatusSchema} from '../../membership/replica-status.ts';
 import {reachRequestSchema, reachResponseSchema} from '../../membership/reach.ts';
 import {
 	addressSchema,
@@ -100,6 +101,8 @@ export const PEER_ENDPOINTS = {
 	 * transactions.
 	 */
 	'/v1/peer/locks': {handler: 'peers.locks', request: setRequestSchema},
+	/** What this server knows about the heals among the connected bricks. */
+	'/v1/peer/replica': {handler: 'replica.handle', request: replicaRequestSchema, reply: replicaStatusSchema},
 	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
 	'/v1/peer/reach': {handler: 'peers.reach', request: reachRequestSchema, reply: reachResponseSchema},
 	'/v1/peer/locate': {handler: 'machine.locate', request: locateRequestSchema, reply: sightingSchema},

@@ -8,6 +8,7 @@ import {type PageChanges} from '../../cluster/api/page/source.ts';
 import {MAX_SOCKET_PATH_BYTES} from '../../cluster/api/unix-socket.ts';
 import {type Deadlines} from '../../overlay/deadlines.ts';
 import {type FailurePolicy} from '../../overlay/plugins/validators.ts';
+import {type WriteQuorum} from '../../membership/replica-status.ts';
 import {type SplitBrainPolicy} from '../../repair/split-brain/split-brain.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {applySources, resolveConfigFile, recordFlags, type Setting} from './config-sources.ts';
@@ -82,6 +83,7 @@ export interface DaemonConfig {
 	readonly address: string | undefined;
 	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
+	readonly writeQuorum: WriteQuorum;
 	/** Every file operation is answered within this time. */
 	readonly deadlineMs: number;
 	/** Overrides of `deadlineMs` for classes of operations. */
@@ -166,6 +168,7 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 		glusterdDir: flags.glusterdDir,
 		address: flags.address,
 		writeWaitMs: flags.writeWait * 1000,
+		writeQuorum: flags.writeQuorum,
 		deadlineMs: flags.deadline * 1000,
 		deadlines: {
 			readsMs: toMilliseconds(flags.readDeadline),

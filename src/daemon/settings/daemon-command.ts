@@ -3,6 +3,7 @@
  * them.
  */
 import {Command} from 'commander';
+import {WRITE_QUORUMS, type WriteQuorum} from '../../membership/replica-status.ts';
 import {SPLIT_BRAIN_POLICIES, type SplitBrainPolicy} from '../../repair/split-brain/split-brain.ts';
 import {DEFAULT_VALIDATOR_USER} from '../../overlay/plugins/validator-user.ts';
 import {FAILURE_POLICIES, type FailurePolicy} from '../../overlay/plugins/validators.ts';
@@ -38,6 +39,7 @@ export interface Flags {
 	glusterdDir: string;
 	address?: string;
 	writeWait: number;
+	writeQuorum: WriteQuorum;
 	deadline: number;
 	readDeadline?: number;
 	writeDeadline?: number;
@@ -132,9 +134,15 @@ const addTimeoutOptions = (command: Command): Command =>
 		)
 		.option(
 			'--write-wait <s>',
-			'seconds that a write waits for a reconfiguration or remount to finish',
+			'seconds that a write waits for a reconfiguration, remount or heal to finish',
 			parseSeconds(0, 60),
 			8,
+		)
+		.option(
+			'--write-quorum <servers>',
+			'which servers count towards the quorum for writes while one is down: healed, or all that are connected',
+			parseChoice(WRITE_QUORUMS),
+			'healed',
 		)
 		.option('--deadline <s>', 'timeout of file operations, in seconds', parseSeconds(0.1, 600), 10)
 		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8);

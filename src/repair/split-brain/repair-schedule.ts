@@ -9,6 +9,7 @@ import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../../gluster/dirty-flag
 import {brickLogPath, type GlusterPorts} from '../../heal/gluster-ports.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
+import {listConnected} from '../../heal/probe.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
@@ -249,7 +250,8 @@ export class RepairSchedule {
 		const {heals} = this.#options.loop;
 		if (set === undefined || heals?.pending === 0 || (heals?.unreachable ?? 0) > 0)
 			this.#repair.clearStalled();
-		const hasSymptom = this.#areStalled() || this.#isSuspected();
+		const hasSymptom =
+			this.#areStalled() || (this.#isSuspected() && !this.#options.loop.quorum.mayHaveObsoleteBlame);
 		if (set === undefined || !hasSymptom) {
 			this.#sinceMs = undefined;
 			this.#pausedUntilMs = 0;
@@ -297,8 +299,7 @@ export class RepairSchedule {
 	/** Returns the number of running servers that precede this one. A server without a brick comes last. */
 	#getRank(set: ServerSet): number {
 		const {probe, self} = this.#options.node;
-		const up =
-			probe?.kind === 'seen' ? probe.view.up : probe?.kind === 'failed' ? probe.reachable : undefined;
+		const up = listConnected(probe);
 		const serving = set.servers.filter(({uuid}) => up?.has(uuid) ?? true);
 		const rank = serving.findIndex(({uuid}) => uuid === self);
 		return rank < 0 ? serving.length : rank;

@@ -7,6 +7,7 @@ import {
 	clientVolfile,
 	exportName,
 	formatVolfile,
+	isPartialShdVolfile,
 	shdVolfile,
 	toVolfileToken,
 } from '../../../src/gluster/volfile.ts';
@@ -45,6 +46,13 @@ test('generates the client volfile for one server', t =>
 	matches(t, 'client-one', clientVolfile({tls, set: setOf(1, [1]), pingTimeoutS: 10})));
 test('generates the volfile of the self-heal daemon', t =>
 	matches(t, 'shd', shdVolfile({tls, set, addressOf: local})));
+
+test('recognizes the volfile of a partial self-heal daemon', t => {
+	const options = {tls, set: setOf(1, [1, 2])};
+	t.false(isPartialShdVolfile(shdVolfile(options)));
+	t.true(isPartialShdVolfile(shdVolfile(options, true)));
+	t.regex(shdVolfile(options, true), /granular-entry-heal off\n/);
+});
 
 test('connects to a server at an IPv6 address', t => {
 	const text = clientVolfile({tls, set: setOf(1, [2]), addressOf: () => 'fd00::'});

@@ -250,3 +250,15 @@ test('finds the remaining servers in sync only by a count among exactly those', 
 		[true, false, false, false, false],
 	);
 });
+
+test('holds writes without a healed quorum, and asks for the missing server if no heal is possible', t => {
+	const decide = (splitBrain: number): unknown => {
+		const heals = {pending: 1, splitBrain, unreachable: 1};
+		const {gate, verdict, reasons} = decideGate(
+			observed({probe: probeWith([1, 3]), heals, lagging: [uuidOf(3)]}),
+		);
+		return [gate, verdict, ...reasons.map(({code}) => code)];
+	};
+	t.deepEqual(decide(0), ['switching', 'agreed', 'no-healed-quorum', 'server-down']);
+	t.deepEqual(decide(1), ['switching', 'agreed', 'server-needed', 'server-down']);
+});

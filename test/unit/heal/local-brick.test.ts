@@ -134,7 +134,7 @@ test('saves no index for a change that was rolled back meanwhile', async t => {
 	await run.advance(1000);
 	await abandoning;
 	t.like(await preparing, {kind: 'yes'});
-	t.is(run.cluster.machine(2).brick!.disk.saved.size, 0);
+	t.is(run.cluster.machine(2).brick!.disk.omitted.size, 0);
 });
 
 for (const shrinks of [true, false])

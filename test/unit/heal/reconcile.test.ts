@@ -39,7 +39,7 @@ const makeInput = (over: Partial<ReconcileInput>): ReconcileInput => ({
 	brickFailed: false,
 	brickStuck: false,
 	brickRolledBack: false,
-	selfHealRunning: true,
+	selfHeal: 'full',
 	isOtherServerDown: false,
 	orphaned: false,
 	newestKnown: SET,
@@ -63,13 +63,15 @@ test('starts a stopped brick before mounting', t => {
 
 test('runs no self-heal daemon while another server is down', t => {
 	t.is(kind({isOtherServerDown: true}), 'stop-self-heal');
-	t.is(kind({isOtherServerDown: true, selfHealRunning: false}), 'none');
+	t.is(kind({isOtherServerDown: true, selfHeal: 'managed'}), 'none');
+	t.is(kind({selfHeal: 'partial'}), 'start-self-heal');
+	t.is(kind({isOtherServerDown: true, selfHeal: undefined}), 'none');
 });
 
 test('restarts a dead self-heal daemon if nothing is more urgent', t => {
-	t.is(kind({selfHealRunning: false}), 'start-self-heal');
-	t.is(kind({selfHealRunning: false, mountAlive: false}), 'adopt');
-	t.is(kind({selfHealRunning: false, state: makeState({brick: null})}), 'none');
+	t.is(kind({selfHeal: undefined}), 'start-self-heal');
+	t.is(kind({selfHeal: undefined, mountAlive: false}), 'adopt');
+	t.is(kind({selfHeal: undefined, state: makeState({brick: null})}), 'none');
 });
 
 test('restarts a brick that is running but unresponsive', t => {
@@ -82,7 +84,7 @@ test('rebuilds a rolled-back brick once the set is verified', t => {
 	t.is(kind({brickRolledBack: true}), 'rebuild-brick');
 	t.is(kind({brickRolledBack: true, mounted: undefined}), 'adopt');
 	t.is(kind({brickRolledBack: true, decision: {...AGREED, verdict: 'unknown'}}), 'none');
-	t.is(kind({brickRolledBack: true, selfHealRunning: false, state: makeState({brick: null})}), 'none');
+	t.is(kind({brickRolledBack: true, selfHeal: undefined, state: makeState({brick: null})}), 'none');
 	t.regex(describeAction({kind: 'rebuild-brick', directory: '/b'}), /archive the rolled-back brick \/b /);
 });
 

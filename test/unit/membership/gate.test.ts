@@ -177,3 +177,26 @@ test('starts a new sync epoch after heals, after a stall, and when a server leav
 	gate.set(healed);
 	t.is(reader.syncEpoch, 5);
 });
+
+test('a mutation closes an open gate once the client has lost one of its sockets', t => {
+	const connected = new Map([[7, [11, 2 ** 31 + 12]]]);
+	const gate = new Gate(createGateBuffer(), undefined, {listConnected: pid => connected.get(pid)});
+	const enterAfter = (sockets: number[] | undefined): number => {
+		gate.set({
+			...gate.view(),
+			state: 'open',
+			generation: generationOf(3),
+			sockets: {pid: 7, inodes: [11, 2 ** 31 + 12]},
+		});
+		if (sockets === undefined) connected.delete(7);
+		else connected.set(7, sockets);
+		return gate.enter(0);
+	};
+	t.is(enterAfter([11, 2 ** 31 + 12, 13]), 3);
+	t.is(enterAfter([2 ** 31 + 12, 13]), 0);
+	t.is(gate.state, 'switching');
+	t.is(gate.enter(0), 0);
+	t.is(enterAfter(undefined), 0);
+	gate.set({...gate.view(), state: 'open'});
+	t.is(gate.enter(0), 3, 'a healed cluster needs no check');
+});

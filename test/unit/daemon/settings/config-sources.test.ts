@@ -53,6 +53,7 @@ test('accepts every setting in the file and reports its origin', async t => {
 		listen: '[::1]:81',
 		address: 'n1',
 		'write-wait': '1',
+		'write-quorum': 'connected',
 		'mirror-limit': '7',
 		'split-brain': 'newest',
 		'scrub-interval': '7',

@@ -30,6 +30,7 @@ test('uses the documented defaults without flags', t => {
 		workers: 8,
 		mirrorLimitBytes: 256 << 20,
 		splitBrain: 'most',
+		writeQuorum: 'healed',
 		scrubIntervalMs: 3_600_000,
 		history: {days: 30, limitBytes: 128 << 20, fileLimitBytes: 16 << 20},
 		quarantineDays: 90,
@@ -50,7 +51,7 @@ test('parses every flag', t => {
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --daemonize --workers 6 --mirror-limit 3 ' +
 		'--history-days 2 --history-limit 9 --history-file-limit 4 ' +
-		'--split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
+		'--write-quorum connected --split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -70,6 +71,7 @@ test('parses every flag', t => {
 		workers: 6,
 		mirrorLimitBytes: 3 << 20,
 		splitBrain: 'ask',
+		writeQuorum: 'connected',
 		scrubIntervalMs: 0,
 		history: {days: 2, limitBytes: 9 << 20, fileLimitBytes: 4 << 20},
 		quarantineDays: 7,

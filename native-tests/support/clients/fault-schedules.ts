@@ -1,0 +1,253 @@
+/**
+ * The differential test under faults: four nodes take turns at random calls and programs while servers fail and return.
+ * Every result must equal that on a local directory, so no error is tolerated while a quorum is connected. HEKAFS_SEED
+ * repeats the calls of a run.
+ */
+import assert from 'node:assert/strict';
+import {randomInt} from 'node:crypto';
+import {mkdtemp, rm} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {type ExecutionContext} from 'ava';
+import {Agent, type Call} from './agent.ts';
+import {RandomCalls} from './random-calls.ts';
+import {LIST_TREE} from './tree-listing.ts';
+import {type Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
+import {stopHekafsd} from '../lab/host-daemons.ts';
+import {type Host} from '../lab/lab-host.ts';
+import {runOrThrow} from '../lab/run-command.ts';
+import {repositoryPath} from '../programs.ts';
+import {bySize} from '../size.ts';
+import {waitFor} from '../wait-for.ts';
+
+/** With the programs, each burst changes fewer than 100 paths. */
+const CHANGES_PER_BURST = bySize({small: 12, full: 20});
+const PROGRAMS_PER_BURST = bySize({small: 2, full: 4});
+const REPORTED_STEPS = 40;
+const ROUND_TIMEOUT_MS = 600_000;
+
+/** Random calls stay in `calls`. A writer that loses power leaves `interrupted` in a state that cannot be predicted. */
+const SETUP = `cd "$1" && rm -rf -- * && umask 022 && git init -q --template= -b main repo &&
+	mkdir calls synced applied interrupted && cd calls && mkdir a b && touch a/a b/b c`;
+/** Starts each program in the tree $1, with a release in $src whose names and contents depend on the number $2. */
+const PRELUDE = `set -e; umask 022; cd "$1"; src=$(mktemp -d); trap 'rm -r "$src"' EXIT; chmod 755 "$src"; mkdir "$src/d$(($2 % 2))"
+	for name in kept "f$(($2 % 3))" "d$(($2 % 2))/f"; do echo "$2" >"$src/$name"; done`;
+const SYNC = 'rsync -a --checksum --delete "$src/"';
+const GIT = `export GIT_CONFIG_GLOBAL=/dev/null GIT_AUTHOR_DATE='@0 +0000' GIT_COMMITTER_DATE='@0 +0000'
+	cd repo; cp "$src/kept" .; git add -A
+	git -c user.name=t -c user.email=t@example.org commit -q -m "$2"; git rev-parse HEAD`;
+/** Each program, and what stands in for it on the local directory. */
+const PROGRAMS: Readonly<Record<string, readonly [onNode: string, reference?: string]>> = {
+	git: [GIT],
+	rsync: [`${SYNC} synced/`],
+	'cp -al': ['rm -rf linked; cp -al synced linked'],
+	apply: [
+		`node ${join(repositoryPath, 'dist/bin/hfs-config.js')} apply --delete --yes "$src" "$1/applied" >/dev/null`,
+		`${SYNC} applied/`,
+	],
+};
+
+/** Drops the lines of a `LIST_TREE` that no reference predicts. git's index has inode numbers and times. */
+const omitUnpredictable = (listing: string): string =>
+	listing.replaceAll(/^b'\.\/(interrupted\/|repo\/\.git\/index').*\n/gm, '');
+
+/** The faults that a schedule can inject, and the comparisons between them. */
+class FaultRun implements AsyncDisposable {
+	readonly cluster: Cluster;
+	readonly random: RandomCalls;
+	readonly #local: string;
+	readonly #reference: Agent;
+	/** The nodes that are running. */
+	readonly #agents = new Map<Host, Agent>();
+	readonly #steps: string[] = [];
+	readonly #startMs = performance.now();
+	#release = 0;
+
+	constructor(cluster: Cluster, local: string, seed: number) {
+		this.cluster = cluster;
+		this.random = new RandomCalls(seed);
+		this.#local = local;
+		this.#reference = new Agent([], join(local, 'calls'));
+		for (const host of cluster.lab.hosts) this.#startAgent(host);
+	}
+
+	/** The latest steps, for the report of a failure. */
+	get trace(): string {
+		return this.#steps.slice(-REPORTED_STEPS).join('\n');
+	}
+
+	/** Returns the three servers in a random order. */
+	shuffleServers(): readonly [Host, Host, Host] {
+		const servers = this.cluster.lab.hosts.slice(0, 3);
+		const take = (): Host => servers.splice(this.random.below(servers.length), 1)[0]!;
+		return [take(), take(), take()];
+	}
+
+	record(step: string): void {
+		this.#steps.push(`${((performance.now() - this.#startMs) / 1000).toFixed(2)} s ${step}`);
+	}
+
+	async stop(host: Host, how: 'stop' | 'power cut' = 'stop'): Promise<void> {
+		await this.#agents.get(host)?.[Symbol.asyncDispose]();
+		this.#agents.delete(host);
+		await (how === 'stop' ? stopHekafsd(this.cluster.daemon(host)) : host.powerOff());
+		this.record(`${how} of ${host.name}`);
+	}
+
+	/** Starts a node, and waits until every running node is connected to every running server. No heal is awaited. */
+	async start(host: Host): Promise<void> {
+		await (host.isOn() ? this.cluster.start(host) : this.cluster.boot(host));
+		this.#startAgent(host);
+		const down = this.cluster.lab.hosts.slice(0, 3).filter(each => !this.#agents.has(each));
+		for (const each of this.#agents.keys())
+			await waitFor(
+				async () => {
+					const {gate, reasons} = await fetchStatus(each);
+					const codes = reasons.map(({code}) => code);
+					assert.ok(gate.state === 'open' || codes.includes('no-healed-quorum'), codes.join());
+					assert.equal(codes.filter(code => code === 'server-down').length, down.length);
+					return true;
+				},
+				{intervalMs: 50, what: `${each.name} is connected to the running servers`},
+			);
+		this.record(`${host.name} is back`);
+	}
+
+	/** Makes random changes and runs the next programs, on the given nodes or on all that run. All of these read. */
+	async burst(writers: readonly Host[] = [...this.#agents.keys()]): Promise<void> {
+		const {random} = this;
+		const pickReader = (): Host => random.pick([...this.#agents.keys()]);
+		for (let i = 0; i < CHANGES_PER_BURST; i++) {
+			// Cast: the operation `tree` returns a list of paths.
+			random.tree = (await this.#reference.run('tree')) as string[];
+			await this.#compare(pickReader(), random.read());
+			const {call, paths} = random.change();
+			await this.#compare(random.pick(writers), call);
+			await this.#compare(pickReader(), random.read(random.pick(paths)));
+		}
+		const programs = Object.entries(PROGRAMS);
+		for (let i = 0; i < PROGRAMS_PER_BURST; i++) {
+			const [name, [script, reference = script]] = programs[this.#release % programs.length]!;
+			const [host, release] = [random.pick(writers), String(++this.#release)];
+			this.record(`${host.name}: ${name}`);
+			assert.equal(
+				await host.shell(`${PRELUDE}; ${script}`, [ROOT, release]),
+				await runOrThrow([], ['sh', '-c', `${PRELUDE}; ${reference}`, 'sh', this.#local, release]),
+			);
+		}
+		await this.#compareTrees([pickReader()]);
+	}
+
+	/** Waits until all nodes are healthy, and compares all nodes and all bricks. */
+	async verify(): Promise<void> {
+		const {hosts} = this.cluster.lab;
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+		this.record('all nodes are healthy');
+		assert.equal(new Set(await this.#compareTrees(hosts)).size, 1, 'the nodes show different trees');
+		await this.cluster.waitForIdenticalBricks(hosts.slice(0, 3));
+	}
+
+	async [Symbol.asyncDispose](): Promise<void> {
+		const agents = [this.#reference, ...this.#agents.values()];
+		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));
+	}
+
+	#startAgent(host: Host): void {
+		this.#agents.set(host, new Agent(host.namespaces.enter, `${ROOT}/calls`));
+	}
+
+	async #compare(host: Host, call: Call): Promise<void> {
+		const answer = await this.#agents.get(host)!.call(...call);
+		this.record(`${host.name}: ${call.join(' ')} -> ${JSON.stringify(answer)}`);
+		assert.deepEqual(answer, await this.#reference.call(...call));
+	}
+
+	async #compareTrees(hosts: readonly Host[]): Promise<readonly string[]> {
+		const expected = await runOrThrow([], ['sh', '-c', LIST_TREE, 'sh', this.#local]);
+		const listings = [];
+		for (const host of hosts) {
+			this.record(`${host.name}: the whole tree`);
+			listings.push(await host.shell(LIST_TREE, [ROOT]));
+			assert.equal(omitUnpredictable(listings.at(-1)!), omitUnpredictable(expected));
+		}
+		return listings;
+	}
+}
+
+const INTERRUPTED_WRITER = `cd ${ROOT}/interrupted; while :; do date +%N >new; mv new f; date >>log; ln -f f link; mkdir -p d; rmdir d; done`;
+
+/** Each schedule starts and ends with all nodes running and connected. */
+export const FAULT_SCHEDULES = {
+	async 'a server is away'(run) {
+		const [server] = run.shuffleServers();
+		await run.stop(server, run.random.pick(['stop', 'power cut'] as const));
+		await run.burst();
+		await run.start(server);
+		await run.burst();
+	},
+	async 'servers go in turn before the heal has ended'(run) {
+		const [first, second, third] = run.shuffleServers();
+		await run.stop(first);
+		await run.burst();
+		// As in an unattended rolling reboot.
+		await run.start(first);
+		await run.stop(second);
+		await run.burst();
+		// The second server returns with its old blame for the first, which alone has the latest changes.
+		await run.stop(third);
+		await run.start(second);
+		await run.burst();
+		await run.start(third);
+	},
+	async 'a node is cut from one server'(run) {
+		const [server, other] = run.shuffleServers();
+		const node = run.random.pick([other, run.cluster.host(4)]);
+		await node.cut(server);
+		run.record(`${node.name} is cut from ${server.name}`);
+		await run.burst([node]);
+		await run.burst();
+		await run.cluster.lab.healNet();
+	},
+	async 'the writer loses power'(run) {
+		const [server] = run.shuffleServers();
+		const writer = run.cluster.host(4);
+		await run.stop(server);
+		await writer.shell(`rm -f ${ROOT}/interrupted/link`);
+		await writer.spawn(['sh', '-c', INTERRUPTED_WRITER]);
+		await waitFor(async () => writer.exists(`${ROOT}/interrupted/link`), {what: 'the writer runs'});
+		await run.stop(writer, 'power cut');
+		await run.burst();
+		await run.start(server);
+		await run.start(writer);
+	},
+} satisfies Record<string, (run: FaultRun) => Promise<void>>;
+
+/**
+ * Runs schedules, and compares all nodes and bricks after each.
+ * @param cluster Three servers and a client. Its tree is replaced.
+ */
+export const runFaultSchedules = async (
+	t: ExecutionContext,
+	cluster: Cluster,
+	schedules: ReadonlyArray<keyof typeof FAULT_SCHEDULES>,
+): Promise<void> => {
+	const seed = Number(process.env['HEKAFS_SEED'] ?? randomInt(1, 1_000_000));
+	t.log(`HEKAFS_SEED=${seed}`);
+	const local = await mkdtemp(join(tmpdir(), 'hekafs-schedules-'));
+	t.teardown(async () => rm(local, {recursive: true}));
+	await cluster.host(1).shell(SETUP, [ROOT]);
+	await runOrThrow([], ['sh', '-c', `chmod 755 "$1" && ${SETUP}`, 'sh', local]);
+	await using run = new FaultRun(cluster, local, seed);
+	try {
+		for (const name of schedules) {
+			t.timeout(ROUND_TIMEOUT_MS);
+			run.record(name);
+			await FAULT_SCHEDULES[name](run);
+			await run.verify();
+		}
+	} catch (error) {
+		t.log(run.trace);
+		throw error;
+	}
+	t.pass();
+};

@@ -1,0 +1,134 @@
+/** Tracks on every node whether the connected bricks that are fully healed form a quorum (invariant P20). */
+import {describeErrorInline, getErrorCode} from '../system/errors.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {isSameServers, judgeReplicas} from '../membership/replica-status.ts';
+import {computeSetId, hasQuorum} from '../membership/server-set.ts';
+import {type ControllerState} from './controller-state.ts';
+import {isClean} from './heal-counter.ts';
+import {type HealSummary} from './ports.ts';
+import {type Connections, type ReplicaAnswer, ReplicaSynchronizer} from './replica-sync.ts';
+
+/**
+ * A brick counts as healed from the last count of zero heals until it is disconnected, so a failure in a healed cluster
+ * needs no request. After each change of the connected bricks, the node polls their servers until these are in sync.
+ */
+export class HealedQuorum {
+	/** This node's part as a config server. */
+	readonly replica: ReplicaSynchronizer;
+	readonly #node: ControllerState;
+	#connections: Connections | undefined;
+	#heals: HealSummary | undefined;
+	#healed: ReadonlySet<NodeUuid> = new Set();
+	#isSettled = false;
+	#isPolling = false;
+	#problem = '';
+
+	constructor(node: ControllerState) {
+		this.#node = node;
+		this.replica = new ReplicaSynchronizer(node);
+	}
+
+	/**
+	 * The connected servers that may lack changes, if the others are no quorum; otherwise none. While all servers are
+	 * connected, no server misses a write, so that a heal that is stuck does not stop writes.
+	 */
+	get lagging(): readonly NodeUuid[] {
+		if (this.#connections === undefined) return [];
+		const {set, up} = this.#connections;
+		// A single brick that is a quorum has taken part in every write.
+		if (up.size === set.servers.length || up.size === 1 || hasQuorum(set, this.#healed)) return [];
+		return [...up].filter(uuid => !this.#healed.has(uuid));
+	}
+
+	/** Whether two connected bricks may only seem to be in split brain, because one has yet to drop its obsolete blame. */
+	get mayHaveObsoleteBlame(): boolean {
+		const connections = this.#connections;
+		if (connections === undefined || connections.up.size === connections.set.servers.length) return false;
+		return !this.replica.isBlameCurrent(connections);
+	}
+
+	/**
+	 * Takes in the latest probe. Call before each decision about the gate.
+	 * @param heals The count of pending heals; undefined unless it is for the bricks that are connected now.
+	 */
+	observe(heals: HealSummary | undefined): void {
+		const {current, state, connectedServers, mustKeepBrickStopped: isBrickHeld} = this.#node;
+		const set = current?.set ?? state?.set;
+		if (set === undefined) return;
+		const previous = this.#connections;
+		const isSameSet = previous !== undefined && computeSetId(previous.set) === computeSetId(set);
+		const up = connectedServers ?? (isSameSet ? previous.up : new Set<NodeUuid>());
+		if (!isSameSet || !isSameServers([...up], previous.up) || isBrickHeld !== previous.isBrickHeld) {
+			this.#connections = {set, up, isBrickHeld};
+			this.#healed = new Set([...this.#healed].filter(uuid => isSameSet && up.has(uuid)));
+			this.#isSettled = false;
+		}
+		if (heals !== this.#heals && (heals?.pending ?? 0) > 0) this.#isSettled = false;
+		this.#heals = heals;
+		if (heals === undefined || up.size < set.servers.length) return;
+		if (isClean(heals)) this.#healed = up;
+		// A count does not show which brick has missed a change.
+		else if (heals.pending + heals.splitBrain > 0 && this.#healed.size === up.size) this.#healed = new Set();
+	}
+
+	/**
+	 * Polls the connected servers and runs this server's part, unless all is settled or a poll is running. Never rejects.
+	 * @returns Whether `lagging` has changed.
+	 */
+	async pollIfDue(): Promise<boolean> {
+		const connections = this.#connections;
+		if (this.#node.changing) this.#isSettled = false;
+		if (connections === undefined || this.#isSettled || this.#isPolling || this.#node.changing) return false;
+		const before = this.lagging.length;
+		this.#isPolling = true;
+		try {
+			const isSettled = await this.#poll(connections);
+			this.#isSettled = isSettled && connections === this.#connections;
+			this.#problem = '';
+		} catch (error) {
+			const problem = `heal: cannot synchronize the connected bricks: ${describeErrorInline(error)}`;
+			if (problem !== this.#problem) this.#node.ports.log(problem);
+			this.#problem = problem;
+		} finally {
+			this.#isPolling = false;
+		}
+		return this.lagging.length !== before;
+	}
+
+	/** Returns whether nothing is left to do until the connections change. */
+	async #poll(connections: Connections): Promise<boolean> {
+		const {set, up} = connections;
+		const heals = this.#heals;
+		const ask = async (): Promise<readonly ReplicaAnswer[]> =>
+			Promise.all([...up].map(async server => this.#ask(server, connections)));
+		await this.replica.inspect(connections);
+		if (!hasQuorum(set, up)) return true;
+		if (up.size === set.servers.length)
+			return this.replica.finish(connections, heals !== undefined && isClean(heals), ask);
+		if (up.size === 1) return true;
+		const answers = await ask();
+		if (connections !== this.#connections) return false;
+		const statuses = answers.filter(answer => typeof answer === 'object');
+		const {lagging, isComplete} = judgeReplicas(statuses, up, set.servers.length);
+		// A server of version 0.4.0, or one whose hekafsd is down, shows only in the count.
+		const isCountedClean =
+			heals?.unreachable === set.servers.length - up.size && heals.pending + heals.splitBrain === 0;
+		const isProved = isComplete && (statuses.length === up.size || isCountedClean);
+		this.#healed = new Set([...(isProved ? up : this.#healed)].filter(uuid => !lagging.has(uuid)));
+		const isSynchronized = await this.replica.synchronize(connections, answers, heals);
+		// A server that still reaches all servers may notice a failure later than this node.
+		return (
+			isSynchronized && isProved && lagging.size === 0 && statuses.every(each => isSameServers(each.up, up))
+		);
+	}
+
+	async #ask(server: NodeUuid, {set}: Connections): Promise<ReplicaAnswer> {
+		const {self, ports} = this.#node;
+		const request = {setId: computeSetId(set)};
+		try {
+			return await (server === self ? this.replica.handle(request) : ports.peers.replica(server, request));
+		} catch (error) {
+			return getErrorCode(error) === 'HEKAFS_PEER_UNREACHABLE' ? 'unreachable' : 'refused';
+		}
+	}
+}

@@ -1,0 +1,241 @@
+/**
+ * Lets the config servers that are up heal each other while another one is down (ADR-0100).
+ *
+ * A server whose brick blames a connected one runs a *partial* self-heal daemon, which omits the servers that are down.
+ * Once no connected brick blames another, each server persists a `SyncRecord`. A server that was down meanwhile still
+ * blames the bricks that have since been healed, and these blame it for the later writes, which AFR would take for a
+ * split brain (GLUSTER.md G43). The record proves that this earlier blame is obsolete: every write that the returning
+ * server has acknowledged was also on a brick of that quorum.
+ */
+import {HekafsError} from '../system/errors.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {
+	isSameServers,
+	type ReplicaRequest,
+	type ReplicaStatus,
+	type SyncRecord,
+} from '../membership/replica-status.ts';
+import {computeSetId, hasQuorum, type ServerSet} from '../membership/server-set.ts';
+import {type ControllerState} from './controller-state.ts';
+import {shouldExport} from './local-brick.ts';
+import {type BlameSnapshot, type HealSummary} from './ports.ts';
+
+/** The bricks to which a node is connected. Each change creates a new object. */
+export interface Connections {
+	readonly set: ServerSet;
+	readonly up: ReadonlySet<NodeUuid>;
+	/** See `ControllerState.mustKeepBrickStopped`. The disk of such a brick may not respond. */
+	readonly isBrickHeld: boolean;
+}
+
+/** `refused`: the server runs version 0.4.0, or has another server set. */
+export type ReplicaAnswer = ReplicaStatus | 'unreachable' | 'refused';
+
+const findNewest = (statuses: readonly ReplicaStatus[]): SyncRecord =>
+	statuses.map(({record}) => record).reduce((newest, each) => (each.term > newest.term ? each : newest));
+
+/** A config server's part in `HealedQuorum`. On other nodes, every method returns at once. Methods throw as `BrickPort` does. */
+export class ReplicaSynchronizer {
+	readonly #node: ControllerState;
+	#inspected: {readonly connections: Connections; readonly blamed: readonly NodeUuid[]} | undefined;
+	/** The blame that the brick had while it was out of service. Blame that is added later is never dropped. */
+	#earlierBlame: BlameSnapshot | undefined;
+	#blameCurrentFor: Connections | undefined;
+	#isHealing = false;
+	/** Counts the requests to mark the index, so that a mark that is renewed during a rebuild stays. */
+	#marks = 0;
+	#marksAtInspection = 0;
+
+	constructor(node: ControllerState) {
+		this.#node = node;
+	}
+
+	/** Whether the self-heal daemon is to be a partial one, which the control loop must then leave alone. */
+	get isHealing(): boolean {
+		return this.#isHealing && !this.#node.changing;
+	}
+
+	/** Whether each of the connected servers has dropped its obsolete blame, or cannot do so. */
+	isBlameCurrent(connections: Connections): boolean {
+		return this.#blameCurrentFor === connections;
+	}
+
+	/**
+	 * Answers a node's poll.
+	 * @throws HekafsError HEKAFS_BUSY if this node serves no brick of that server set.
+	 */
+	async handle({setId, omitted}: ReplicaRequest): Promise<ReplicaStatus> {
+		const node = this.#node;
+		const {bricks} = node.ports;
+		const set = node.state?.set;
+		const directory = set !== undefined && computeSetId(set) === setId ? this.#findBrick(set) : undefined;
+		if (set === undefined || directory === undefined)
+			throw new HekafsError('HEKAFS_BUSY', `this node serves no brick of the server set ${setId}`);
+		if (omitted !== undefined) {
+			this.#marks++;
+			await node.withBrickLock(async () => bricks.markOmitted(directory, omitted));
+		}
+		let up = node.connectedServers;
+		// The last probe may predate the failure that has prompted this request.
+		if (node.current !== undefined && node.probe?.kind === 'seen' && up?.size === set.servers.length)
+			up = await node.current.up(true).catch(() => undefined);
+		// The record is read first: it may only be older than the blame.
+		const record = await bricks.readSyncRecord(directory, set);
+		const inspected = this.#inspected;
+		const list = [...(up ?? [])];
+		return {
+			up: list,
+			blamed:
+				inspected !== undefined && isSameServers(list, inspected.connections.up) ? inspected.blamed : null,
+			record,
+			isHealingPartially: this.isHealing || (await bricks.findSelfHeal()) === 'partial',
+		};
+	}
+
+	/** Finds the connected servers that the brick blames. Call before each poll. */
+	async inspect(connections: Connections): Promise<void> {
+		const {self, ports} = this.#node;
+		const {set, up} = connections;
+		const isNew = this.#inspected?.connections !== connections;
+		if (isNew) this.#isHealing = false;
+		const directory = this.#findBrick(set);
+		if (directory === undefined) return;
+		this.#marksAtInspection = this.#marks;
+		if (isNew) await ports.bricks.rebuildIndex(directory, set);
+		const isInService = up.has(self) && hasQuorum(set, up);
+		if (!isInService) this.#earlierBlame ??= await ports.bricks.snapshotBlame(directory, set);
+		const isPartial = isInService && up.size < set.servers.length;
+		const others = [...up].filter(uuid => uuid !== self);
+		this.#inspected = {
+			connections,
+			blamed: isPartial ? await ports.bricks.findBlamed(directory, others) : [],
+		};
+		if (this.#inspected.blamed.length === 0) this.#isHealing = false;
+	}
+
+	/**
+	 * Takes the next step towards a record of the connected servers, which are a quorum but not all.
+	 * @param answers From the connected servers, including this one.
+	 * @returns Whether nothing is left to do.
+	 */
+	async synchronize(
+		connections: Connections,
+		answers: readonly ReplicaAnswer[],
+		heals: HealSummary | undefined,
+	): Promise<boolean> {
+		const {self, ports} = this.#node;
+		const {set, up} = connections;
+		const directory = up.has(self) ? this.#findBrick(set) : undefined;
+		if (directory === undefined) return true;
+		const statuses = answers.filter(answer => typeof answer === 'object');
+		const isAgreed = statuses.every(each => each.blamed !== null && isSameServers(each.up, up));
+		if (answers.includes('refused')) {
+			this.#blameCurrentFor = connections;
+			return this.#completeIndex(directory, set, answers);
+		}
+		if (statuses.length < up.size || !isAgreed) return false;
+		const lagging = new Set(statuses.flatMap(({blamed}) => blamed ?? []));
+		// No self-heal daemon will run to remove them (GLUSTER.md G39).
+		if (lagging.size === 0) await ports.bricks.removeHiddenLinks(directory, set.filesystemId, true);
+		const newest = findNewest(statuses);
+		await this.#adoptRecord(directory, connections, newest);
+		// A heal or a new record has to wait until every server has dropped its obsolete blame.
+		if (statuses.some(({record}) => record.term < newest.term)) return false;
+		this.#blameCurrentFor = connections;
+		if (lagging.size > 0) {
+			// AFR would merge a directory that has no clean source, although a server that is down may have one.
+			const hasSource = lagging.size < up.size || heals?.splitBrain === 0;
+			if (hasSource && this.#inspected!.blamed.length > 0) await this.#startHealing(connections);
+			return false;
+		}
+		if (statuses.every(({record}) => isSameServers(record.servers, up)))
+			return this.#completeIndex(directory, set, answers);
+		await ports.bricks.writeSyncRecord(directory, set, {term: newest.term + 1, servers: [...up]});
+		return false;
+	}
+
+	/**
+	 * Completes the index once all servers are connected, and supersedes the records once they are healed.
+	 * @param ask Polls all servers.
+	 * @returns Whether nothing is left to do.
+	 */
+	async finish(
+		{set, up}: Connections,
+		isHealed: boolean,
+		ask: () => Promise<readonly ReplicaAnswer[]>,
+	): Promise<boolean> {
+		const {bricks} = this.#node.ports;
+		const directory = this.#findBrick(set);
+		if (directory === undefined) return true;
+		if (!isHealed && (await bricks.isIndexComplete(directory, set))) return false;
+		const answers = await ask();
+		if (!(await this.#completeIndex(directory, set, answers)) || !isHealed) return false;
+		this.#earlierBlame = undefined;
+		const newest = findNewest(answers.filter(answer => typeof answer === 'object'));
+		const record = newest.servers.length === up.size ? newest : {term: newest.term + 1, servers: [...up]};
+		if (newest.term > 0 && (await bricks.readSyncRecord(directory, set)).term < record.term)
+			await bricks.writeSyncRecord(directory, set, record);
+		return true;
+	}
+
+	#findBrick(set: ServerSet): string | undefined {
+		const node = this.#node;
+		const isServing = node.state?.pending === null && shouldExport(node, set) && !node.mustKeepBrickStopped;
+		return isServing ? node.state?.brick?.directory : undefined;
+	}
+
+	/** Persists a later record of other servers, after dropping the blame that it proves obsolete. */
+	async #adoptRecord(directory: string, connections: Connections, record: SyncRecord): Promise<void> {
+		const {self, ports} = this.#node;
+		const {set, up} = connections;
+		if (record.term > (await ports.bricks.readSyncRecord(directory, set)).term) {
+			const healed = record.servers.includes(self) ? [] : record.servers.filter(uuid => up.has(uuid));
+			const dropped = (await this.#earlierBlame?.drop(healed)) ?? 0;
+			if (dropped > 0)
+				ports.log(`heal: dropped the pending heals that other servers have completed meanwhile: ${dropped}`);
+			await this.inspect(connections);
+			await ports.bricks.writeSyncRecord(directory, set, record);
+		}
+		this.#earlierBlame = undefined;
+	}
+
+	async #startHealing({set, up}: Connections): Promise<void> {
+		const node = this.#node;
+		const {bricks, peers, log} = node.ports;
+		const servers = set.servers.filter(({uuid}) => up.has(uuid));
+		const omitted = set.servers.map(({uuid}) => uuid).filter(uuid => !up.has(uuid));
+		if (this.#isHealing && (await bricks.findSelfHeal()) === 'partial') return;
+		// Set first, so that no server removes its mark before the daemon has ended.
+		this.#isHealing = true;
+		const request = {setId: computeSetId(set), omitted};
+		await Promise.all(
+			[...up].map(async uuid => (uuid === node.self ? this.handle(request) : peers.replica(uuid, request))),
+		);
+		await node.withBrickLock(async () => {
+			if (this.#findBrick(set) !== undefined) await bricks.startSelfHeal({...set, servers}, set, 'partial');
+		});
+		log(
+			`heal: healing ${servers.map(({address}) => address).join(' and ')} without the servers that are down`,
+		);
+	}
+
+	/** Indexes the blame for omitted servers again, once no partial daemon runs. Returns whether the index is complete. */
+	async #completeIndex(
+		directory: string,
+		set: ServerSet,
+		answers: readonly ReplicaAnswer[],
+	): Promise<boolean> {
+		const node = this.#node;
+		const {bricks} = node.ports;
+		if (await bricks.isIndexComplete(directory, set)) return true;
+		// A daemon can outlive the hekafsd that has started it.
+		if (answers.some(each => each === 'unreachable' || (each !== 'refused' && each.isHealingPartially)))
+			return false;
+		await bricks.rebuildIndex(directory, set);
+		return node.withBrickLock(async () => {
+			const isUnchanged = this.#marks === this.#marksAtInspection && this.#findBrick(set) !== undefined;
+			if (isUnchanged) await bricks.unmarkOmitted(directory, set);
+			return isUnchanged;
+		});
+	}
+}

@@ -1,0 +1,80 @@
+/** Simulation: servers fail in turn, before the heal of the previous one has ended (invariant P20). */
+import test from 'ava';
+import {countBlamedPaths} from '../support/memory-bricks.ts';
+import {uuidOf} from '../support/sets.ts';
+import {SimulatedRun} from '../support/simulated-run.ts';
+
+/** Time for all nodes to notice a fault, heal a few files and write each of them again. */
+const NOTICE_MS = 8000;
+const CLIENT = 4;
+
+/** Returns a cluster in which server 3 has missed writes, and has returned only after server 1 has gone. */
+const leaveUnhealed = async (beforeReturn?: (run: SimulatedRun) => void): Promise<SimulatedRun> => {
+	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	run.cluster.powerOff(3);
+	await run.advance(NOTICE_MS);
+	run.cluster.powerOff(1);
+	await run.advance(NOTICE_MS);
+	beforeReturn?.(run);
+	run.cluster.startDaemon(run.cluster.machine(3));
+	return run;
+};
+
+const countWrites = async (run: SimulatedRun): Promise<number> => {
+	const before = run.writers.written;
+	await run.advance(NOTICE_MS);
+	return run.writers.written - before;
+};
+
+test('a single failure in a healed cluster never closes the gate', async t => {
+	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	await run.advance(NOTICE_MS);
+	run.cluster.deliveryOf = () => 'lost';
+	run.cluster.powerOff(1);
+	const states = new Set<string>();
+	await run.advance(NOTICE_MS, () => !states.add(run.cluster.daemon(CLIENT).gate.state));
+	t.deepEqual([...states], ['open']);
+});
+
+test('writes wait while the heal is stuck, and the reason names the servers', async t => {
+	const run = await leaveUnhealed(({cluster}) => {
+		cluster.daemon(2).node.ports.bricks.startSelfHeal = async () => Promise.resolve();
+	});
+	t.is(await countWrites(run), 0);
+	for (const node of [2, 3, CLIENT]) {
+		const {gate, reasons} = run.cluster.daemon(node).loop.decision;
+		t.is(gate, 'switching');
+		t.regex(reasons[0]!.text, /: h3 may lack changes, and h1 is down$/);
+	}
+	run.cluster.startDaemon(run.cluster.machine(1));
+	t.true((await countWrites(run)) > 0, 'the return of the server is a remedy');
+});
+
+for (const left of [2, 3])
+	test(`the running servers heal each other, and server ${left} alone heals the one that was away`, async t => {
+		const run = await leaveUnhealed();
+		const {cluster} = run;
+		await run.advance(NOTICE_MS);
+		t.true((await countWrites(run)) > 0);
+		cluster.powerOff(5 - left);
+		await run.advance(NOTICE_MS);
+		cluster.startDaemon(cluster.machine(1));
+		await run.advance(NOTICE_MS);
+		t.true((await countWrites(run)) > 0);
+		t.is(countBlamedPaths(cluster.machine(left).brick!.disk, [uuidOf(1)]), 0);
+		await run.awaitConvergence();
+	});
+
+test('a server that was partitioned drops its obsolete blame too', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	for (const away of [3, 1, 2, 3]) {
+		run.cluster.healPartitions();
+		for (const other of [1, 2, 3]) if (other !== away) run.cluster.partition(away, other);
+		await run.advance(NOTICE_MS);
+		t.true((await countWrites(run)) > 0, `without server ${away}`);
+	}
+	await run.awaitConvergence();
+});
