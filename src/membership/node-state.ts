@@ -74,10 +74,14 @@ export const shouldRejoin = (state: NodeState | undefined, self: NodeUuid): bool
 
 export const MAX_STATE_BYTES = 64 * 1024;
 
-const pendingSchema: z.ZodType<PendingChange> = z.object({
-	change: setChangeSchema,
+const votesSchema = z.object({
 	promised: counterSchema,
 	accepted: z.object({ballot: counterSchema, word: z.enum(['go', 'abort'])}).nullable(),
+});
+
+const pendingSchema: z.ZodType<PendingChange> = votesSchema.extend({
+	change: setChangeSchema,
+	earlier: z.record(z.string(), votesSchema).optional(),
 });
 
 const stateSchema: z.ZodType<NodeState> = z
@@ -124,6 +128,7 @@ export const formatNodeState = ({
 			change: toPlainChange(pending.change),
 			promised: pending.promised,
 			accepted: pending.accepted && {ballot: pending.accepted.ballot, word: pending.accepted.word},
+			earlier: pending.earlier,
 		},
 		brick: brick && {directory: brick.directory, port: brick.port, setId: brick.setId},
 		founding,

@@ -16,12 +16,23 @@ interface AcceptedValue {
 	readonly word: ChangeDecision;
 }
 
-/** An unfinished change that this server has recorded. While it exists, the server does not serve S. */
-export interface PendingChange {
-	readonly change: SetChange;
+/** A server's votes in one attempt. */
+interface Votes {
 	/** The highest ballot that the server has promised. Lower ballots are rejected. */
 	readonly promised: number;
 	readonly accepted: AcceptedValue | null;
+}
+
+const NO_VOTES: Votes = {promised: 0, accepted: null};
+
+/** An unfinished change that this server has recorded. While it exists, the server does not serve S. */
+export interface PendingChange extends Votes {
+	readonly change: SetChange;
+	/**
+	 * The votes in earlier attempts, by attempt number. Absent if version 0.4.0 recorded the change: that version responds
+	 * `never` to earlier attempts without a record, so the server must go on doing so.
+	 */
+	readonly earlier?: Readonly<Record<string, Votes>> | undefined;
 }
 
 /** A server's persistent Paxos acceptor state for the change of its current server set. */
@@ -42,11 +53,11 @@ export type VoteRequest =
 
 export type VoteResponse =
 	| {readonly kind: 'yes'; readonly accepted: AcceptedValue | null}
-	/** The server has promised a higher ballot. */
+	/** The server has promised this ballot or a higher one. */
 	| {readonly kind: 'later'; readonly promised: number}
 	/** The server is taking part in an earlier, unfinished attempt. */
 	| {readonly kind: 'busy'}
-	/** The server is taking part in a later attempt, so it will never vote in this one. */
+	/** The server is taking part in a later attempt, and will never grant this request. */
 	| {readonly kind: 'never'; readonly attempt: number}
 	/** A quorum has aborted this attempt or a later one. */
 	| {readonly kind: 'closed'; readonly closed: number}
@@ -56,7 +67,7 @@ export type VoteResponse =
 	| {readonly kind: 'behind'};
 
 /**
- * Applies one request to a server's acceptor state. Idempotent; never throws.
+ * Applies one request to a server's acceptor state. A repeated request changes nothing. Never throws.
  * @returns The response, and the state that must be persisted before the response is sent.
  */
 export const vote = (
@@ -73,17 +84,19 @@ export const vote = (
 	if (!isSameSet(set, change.from))
 		return respond(set.epoch > change.from.epoch ? {kind: 'moved', set} : {kind: 'behind'});
 	if (attempt <= closed) return respond({kind: 'closed', closed});
-	const sameChange = pending !== null && isSameSet(pending.change.to, change.to) ? pending : null;
 	if (request.kind === 'abandon')
 		return {voter: abandonChange(voter, change), response: {kind: 'closed', closed: attempt}};
-	if (pending !== null && sameChange === null)
-		return respond(
-			attempt < pending.change.to.attempt
-				? {kind: 'never', attempt: pending.change.to.attempt}
-				: {kind: 'busy'},
-		);
-	const [next, response] = applyRequest(sameChange ?? {change, promised: 0, accepted: null}, request);
-	return {voter: next === pending ? voter : {set, closed, pending: next}, response};
+	if (pending === null || isSameSet(pending.change.to, change.to)) {
+		const [next, response] = applyRequest(pending ?? {change, ...NO_VOTES, earlier: {}}, request);
+		return {voter: next === pending ? voter : {set, closed, pending: next}, response};
+	}
+	if (attempt >= pending.change.to.attempt) return respond({kind: 'busy'});
+	const {earlier} = pending;
+	if (request.kind === 'prepare' || earlier === undefined)
+		return respond({kind: 'never', attempt: pending.change.to.attempt});
+	// The servers of the earlier attempt are `busy` until it is decided, and may be no quorum without this one.
+	const [votes, response] = applyRequest(earlier[attempt] ?? NO_VOTES, request);
+	return {voter: {set, closed, pending: {...pending, earlier: {...earlier, [attempt]: votes}}}, response};
 };
 
 /**
@@ -95,31 +108,30 @@ const catchUp = (voter: VoterState, from: ServerSet): VoterState =>
 		? {set: from, closed: 0, pending: null}
 		: voter;
 
-/** A quorum's abort proves that no earlier attempt was decided, since those voters no longer took part in any. */
+/** A quorum's abort proves that no earlier attempt was decided, since a quorum that has prepared one responds `busy` until it is aborted. */
 const abandonChange = ({set, pending}: VoterState, {to}: SetChange): VoterState => {
 	const isOver = pending !== null && pending.change.to.attempt <= to.attempt;
 	return {set, closed: to.attempt, pending: isOver ? null : pending};
 };
 
-/** Returns the new pending state and the response of a server that takes part in the change. */
-const applyRequest = (
-	pending: PendingChange,
+/** Returns a server's new votes in an attempt, and its response. */
+const applyRequest = <T extends Votes>(
+	votes: T,
 	request: Exclude<VoteRequest, {kind: 'abandon'}>,
-): readonly [PendingChange, VoteResponse] => {
-	const yes: VoteResponse = {kind: 'yes', accepted: pending.accepted};
-	const later: VoteResponse = {kind: 'later', promised: pending.promised};
+): readonly [T, VoteResponse] => {
+	const yes: VoteResponse = {kind: 'yes', accepted: votes.accepted};
+	const later: VoteResponse = {kind: 'later', promised: votes.promised};
 	switch (request.kind) {
 		case 'prepare':
-			return [pending, pending.promised === 0 ? yes : later];
+			return [votes, votes.promised === 0 ? yes : later];
 		case 'promise':
-			return request.ballot < pending.promised
-				? [pending, later]
-				: [{...pending, promised: request.ballot}, yes];
+			// A node that has not recorded its own ballot uses it again, and must not get a second proposal for it.
+			return request.ballot <= votes.promised ? [votes, later] : [{...votes, promised: request.ballot}, yes];
 		case 'accept': {
-			if (request.ballot < pending.promised) return [pending, later];
+			if (request.ballot < votes.promised) return [votes, later];
 			const accepted = {ballot: request.ballot, word: request.word};
 			return [
-				{...pending, promised: request.ballot, accepted},
+				{...votes, promised: request.ballot, accepted},
 				{kind: 'yes', accepted},
 			];
 		}

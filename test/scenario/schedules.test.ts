@@ -79,6 +79,10 @@ test.serial('requests for another attempt do not delay the finalization of a cha
 	await t.notThrowsAsync(new ScheduleRun(scripted.COMPETING_ATTEMPTS).execute());
 });
 
+test.serial('a quorum decides a change although one of its servers has recorded a later attempt', async t => {
+	await t.notThrowsAsync(new ScheduleRun(scripted.VOTE_IN_EARLIER_ATTEMPT).execute());
+});
+
 test.serial('the next server completes a decided change if the first cannot', async t => {
 	await t.notThrowsAsync(new ScheduleRun(scripted.FAILING_FINALIZATION).execute());
 });

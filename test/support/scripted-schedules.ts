@@ -123,6 +123,36 @@ export const COMPETING_ATTEMPTS = script(3, [1, 2], async run => {
 	await run.advance(RECOVER_MS);
 });
 
+/**
+ * Server 2 records an attempt that no other server hears of, and fails. Its retirement has an earlier attempt number,
+ * and server 3 fails during the vote on it. Server 2 returns, and must vote in both attempts.
+ */
+export const VOTE_IN_EARLIER_ATTEMPT = script(3, [1, 2, 3], async run => {
+	const {cluster} = run;
+	const getPending = (node: number) => cluster.machine(node).state!.pending;
+	cluster.deliveryOf = (from, _to, {kind}) =>
+		from.machine.number === 2 && kind === 'change' ? 'lost' : 'delivered';
+	run.submit({kind: 'retire', node: 2, subject: 2});
+	await run.advance(NOTICE_MS, () => getPending(2) !== null);
+	await powerOff(run, 2);
+	await run.advance(2 * RECOVER_MS);
+	cluster.deliveryOf = () => 'delivered';
+	run.submit({kind: 'retire', node: 1, subject: 2});
+	await run.advanceToStep('decide');
+	await powerOff(run, 3);
+	const [earlier, later] = [getPending(1), getPending(2)];
+	if (
+		earlier?.accepted?.word !== 'go' ||
+		later === null ||
+		later.change.to.attempt < earlier.change.to.attempt
+	)
+		throw new Error('the schedule has missed its state');
+	run.start(2);
+	await run.advance(3 * RECOVER_MS);
+	if (getPending(1) !== null || getPending(2) !== null)
+		throw new InvariantViolation('no convergence: a quorum is up, but a change is still pending');
+});
+
 /** The coordinator crashes after the vote, and the first server to finalize the change cannot mount. */
 export const FAILING_FINALIZATION = script(4, [1, 2, 3], async run => {
 	const {cluster} = run;

@@ -28,6 +28,7 @@ const state: NodeState = {
 		},
 		promised: 33,
 		accepted: {ballot: 33, word: 'go'},
+		earlier: {5: {promised: 64, accepted: {ballot: 32, word: 'abort'}}},
 	},
 	brick: {directory: '/var/lib/hekafs/bricks/x y', port: 24_100, setId: computeSetId(set)},
 	founding: true,

@@ -45,7 +45,7 @@ const send = (
 const [prepared] = send(fresh, A, {kind: 'prepare'});
 
 test('records prepare once, as the promise for ballot 0', t => {
-	t.deepEqual(prepared.pending, {change: A, promised: 0, accepted: null});
+	t.deepEqual(prepared.pending, {change: A, promised: 0, accepted: null, earlier: {}});
 	const [again, response] = send(prepared, A, {kind: 'prepare'});
 	t.is(again, prepared);
 	t.deepEqual(response, {kind: 'yes', accepted: null});
@@ -78,10 +78,24 @@ test('permanently closes an abandoned attempt and all earlier ones', t => {
 	t.is(send(inB, A, {kind: 'abandon'})[0].pending?.change, B);
 });
 
-test('takes part in one attempt at a time: never in an earlier one, and in a later one only afterwards', t => {
+test('prepares one attempt at a time: never an earlier one, and a later one only afterwards', t => {
 	t.deepEqual(send(prepared, B, {kind: 'prepare'}), [prepared, {kind: 'busy'}]);
 	const [inB] = send(fresh, B, {kind: 'prepare'});
-	t.deepEqual(send(inB, A, {kind: 'promise', ballot: 64}), [inB, {kind: 'never', attempt: 20}]);
+	t.deepEqual(send(inB, A, {kind: 'prepare'}), [inB, {kind: 'never', attempt: 20}]);
+});
+
+test('votes in an earlier attempt, unless version 0.4.0 may have responded never to it', t => {
+	const [inB] = send(fresh, B, {kind: 'prepare'});
+	const [voted] = send(inB, A, {kind: 'accept', ballot: 32, word: 'abort'});
+	t.like(voted.pending, {change: B, promised: 0, accepted: null});
+	t.deepEqual(send(voted, A, {kind: 'promise', ballot: 64})[1], yes({ballot: 32, word: 'abort'}));
+	const upgraded = {...fresh, pending: {change: B, promised: 0, accepted: null}};
+	t.deepEqual(send(upgraded, A, {kind: 'promise', ballot: 64}), [upgraded, {kind: 'never', attempt: 20}]);
+});
+
+test('promises a ballot only once, so that it gets one proposal', t => {
+	const promise = {kind: 'promise', ballot: 63} as const;
+	t.deepEqual(send(prepared, A, promise, promise)[1], {kind: 'later', promised: 63});
 });
 
 test('responds with behind or moved for a change from another set', t => {
@@ -215,4 +229,87 @@ test('reaches at most one decision per attempt, in any order of messages', t => 
 		{numRuns: 2000},
 	);
 	t.true(decided > 100, `${decided} were decided`);
+});
+
+/**
+ * Each of three attempts retires another server as dead, and is prepared on the other two. Any node then runs ballots,
+ * with lost messages, and reuses its ballot numbers. Finally one server fails, and the others finalize what they have recorded.
+ */
+test('competing attempts commit at most one change, and any quorum ends them', t => {
+	const servers = [1, 2, 3];
+	const listOthers = (dead: number): number[] => servers.filter(n => n !== dead);
+	const server = fc.constantFrom(...servers);
+	const reached = fc.subarray(servers, {minLength: 1});
+	const kind = fc.constantFrom('prepare', 'decide', 'ballot');
+	const event = fc.record({
+		kind,
+		dead: server,
+		round: fc.nat(2),
+		first: reached,
+		second: reached,
+		told: fc.subarray(servers),
+	});
+	let committed = 0;
+	fc.assert(
+		fc.property(fc.array(event, {maxLength: 25, size: 'max'}), server, (events, failed) => {
+			const voters = new Map(servers.map(n => [n, fresh]));
+			const decisions = new Map<number, ChangeDecision>();
+			const preparedOn = new Map(servers.map(dead => [dead, new Set<number>()]));
+			const request = (change: SetChange, numbers: readonly number[], message: VoteRequest): VoteResponses =>
+				answers(
+					...numbers.map(n => {
+						const {voter, response} = vote(voters.get(n)!, change, message);
+						voters.set(n, voter);
+						return [n, response] as const;
+					}),
+				);
+			const propose = (
+				change: SetChange,
+				ballot: number,
+				word: ChangeDecision,
+				to: readonly number[],
+				told: readonly number[],
+			): void => {
+				const outcome = evaluateAccepts(change, word, request(change, to, {kind: 'accept', ballot, word}));
+				if (outcome.kind === 'decided') learn(change, outcome.word, told);
+			};
+			const learn = (change: SetChange, word: ChangeDecision, told: readonly number[]): void => {
+				if ((decisions.get(change.to.attempt) ?? word) !== word) throw new Error('two decisions');
+				decisions.set(change.to.attempt, word);
+				if (word === 'abort') request(change, told, {kind: 'abandon'});
+			};
+			const runBallot = (
+				change: SetChange,
+				ballot: number,
+				first: readonly number[],
+				second = first,
+				told = first,
+			): void => {
+				const outcome = evaluatePromises(change, request(change, first, {kind: 'promise', ballot}));
+				if (outcome.kind === 'propose') propose(change, ballot, outcome.word, second, told);
+				if (outcome.kind === 'decided') learn(change, outcome.word, told);
+			};
+			for (const {kind: step, dead, round, first, second, told} of events) {
+				const change = changeTo(listOthers(dead), dead);
+				const participants = first.filter(n => n !== dead);
+				const done = preparedOn.get(dead)!;
+				if (step === 'ballot') runBallot(change, 32 * (round + 1), first, second, told);
+				else if (step === 'decide' && done.size === 2) propose(change, 0, 'go', participants, told);
+				else
+					for (const n of participants)
+						if (request(change, [n], {kind: 'prepare'}).get(uuidOf(n))?.kind === 'yes') done.add(n);
+			}
+			const quorum = listOthers(failed);
+			const listPending = (): SetChange[] => quorum.flatMap(n => voters.get(n)!.pending?.change ?? []);
+			for (const ballot of [1000, 2000])
+				for (const change of listPending()) runBallot(change, ballot, quorum);
+			const [go, ...more] = [...decisions].filter(([, word]) => word === 'go').map(([attempt]) => attempt);
+			if (go === undefined) return listPending().length === 0;
+			committed++;
+			// The abort of a later attempt would let its servers export the old set again.
+			return more.length === 0 && [...voters.values()].every(({closed}) => closed < go);
+		}),
+		{numRuns: 3000},
+	);
+	t.true(committed > 100, `${committed} were committed`);
 });
