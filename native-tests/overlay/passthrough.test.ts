@@ -218,6 +218,19 @@ assert other(b+'/l',5,1)==0, 'closing any descriptor ends the locks'
 PY`,
 	],
 	[
+		'flock and OFD locks are free as soon as close(2) returns',
+		`: >$M/l; python3 - $M/l <<'PY'
+import fcntl,os,struct,sys
+whole=struct.pack('hhqqi4x',fcntl.F_WRLCK,0,0,0,0)
+def flock(fd): fcntl.flock(fd,fcntl.LOCK_EX|fcntl.LOCK_NB)
+def ofd(fd): fcntl.fcntl(fd,fcntl.F_OFD_SETLK,whole)
+def query(fd): assert struct.unpack_from('h',fcntl.fcntl(fd,fcntl.F_OFD_GETLK,whole))[0]==fcntl.F_UNLCK
+for lock,check in [(flock,flock),(ofd,ofd),(ofd,query)]*${bySize({small: 30, full: 1000})}:
+    holder,other=os.open(sys.argv[1],os.O_RDWR),os.open(sys.argv[1],os.O_RDWR)
+    lock(holder); os.close(holder); check(other); os.close(other)
+PY`,
+	],
+	[
 		'sqlite',
 		`sqlite3 $M/db 'create table t(a); insert into t values (1),(2);'; for i in 1 2 3 4; do (sqlite3 -cmd '.timeout 9000' $M/db "insert into t values ($i)") & done; wait; test $(sqlite3 $M/db 'select count(*) from t') = 6; test $(sqlite3 $B/db 'pragma integrity_check') = ok; sqlite3 $M/db 'pragma journal_mode=wal; insert into t values (9)' >/dev/null; test $(sqlite3 $M/db 'select count(*) from t') = 7`,
 	],

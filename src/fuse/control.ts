@@ -42,6 +42,8 @@ const NODEID = 10;
 /** The unique ID of the last request that this worker read, even if another worker runs it. */
 const READ_LOW = 11;
 const READ_HIGH = 12;
+/** 1 while this worker may hold a request that has left the queue and is not recorded in the slot yet. */
+const DEQUEUING = 13;
 const SLOT_FIELDS = 16;
 
 /** Phases of a worker's life cycle. */
@@ -274,6 +276,7 @@ export class ControlBlock {
 		const at = this.#slotOffset(slot);
 		if (this.#shared[at + COUNTED] === 1) Atomics.sub(this.#shared, FREE, 1);
 		this.#shared[at + COUNTED] = 0;
+		this.setDequeuing(slot, false);
 		Atomics.sub(this.#shared, LIVE, 1);
 		return this.inFlight(slot);
 	}
@@ -303,6 +306,26 @@ export class ControlBlock {
 		shared[at + HANDLE] = fh;
 		shared[at + NODEID] = nodeid;
 		Atomics.store(shared, at + STATE, ((shared[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
+		this.setDequeuing(slot, false);
+	}
+
+	/** Set it before taking a request from the queue, so that `followsRelease` cannot miss it. `beginRequest` clears it. */
+	setDequeuing(slot: number, value: boolean): void {
+		Atomics.store(this.#shared, this.#slotOffset(slot) + DEQUEUING, value ? 1 : 0);
+	}
+
+	/** Whether another worker may be running a RELEASE of the same inode that the kernel sent before this worker's request. */
+	followsRelease(slot: number): boolean {
+		const shared = this.#shared;
+		const own = this.#slotOffset(slot);
+		for (let other = 0; other < this.usedSlots; other++) {
+			const at = this.#slotOffset(other);
+			if (Atomics.load(shared, at + DEQUEUING) === 1) return true;
+			const isRelease = this.runningToken(other) !== 0 && shared[at + REQUEST_OPCODE] === OPCODE.RELEASE;
+			const isEarlier = ((shared[at + UNIQUE_LOW]! - shared[own + UNIQUE_LOW]!) | 0) < 0;
+			if (isRelease && isEarlier && shared[at + NODEID] === shared[own + NODEID]) return true;
+		}
+		return false;
 	}
 
 	/**

@@ -29,9 +29,6 @@ const SLOT_BYTES = 320;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 50;
 
-/** How long a conflicting SETLK waits for in-flight RELEASE requests, which may free the lock. */
-export const RELEASE_WAIT_MS = 100;
-
 /** Shared fields: the poller's slot plus one (0 if there is no poller), and a counter of wake-ups. */
 const POLLER = 0;
 const WAKEUPS = 1;
@@ -167,27 +164,12 @@ export class LockWaits {
 	}
 
 	/**
-	 * Retries a failed non-blocking lock while a RELEASE is in flight. close(2) returns before the RELEASE that frees
-	 * its lock is processed, but the next client expects the lock to be free.
-	 * @param first The result of the failed attempt.
-	 * @returns The result of the last attempt.
+	 * Delays this worker's request until the earlier RELEASE requests for its inode have ended, or its deadline has passed.
+	 * close(2) returns before the RELEASE that frees its flock and OFD locks, but the next call expects them to be free.
 	 */
-	retryAfterRelease(first: number, attempt: () => number): number {
-		let result = first;
-		for (let waitedMs = 0; waitedMs < RELEASE_WAIT_MS; waitedMs++) {
-			// Retry at least once: a RELEASE may have been read but not yet recorded.
-			if (waitedMs > 0 && !this.#isInFlight(OPCODE.RELEASE)) break;
-			Atomics.wait(this.#shared, SLEEP_FIELD, 0, 1);
-			const retried = attempt();
-			if (retried !== first) return retried;
-			result = retried;
-		}
-		return result;
-	}
-
-	#isInFlight(opcode: number): boolean {
-		for (let slot = 0; slot < this.#control.maxWorkers; slot++)
-			if (this.#control.inFlight(slot)?.opcode === opcode) return true;
-		return false;
+	awaitReleases(): void {
+		const control = this.#control;
+		while (control.followsRelease(this.#slot) && !control.hasReply(this.#slot) && control.ended === undefined)
+			Atomics.wait(this.#shared, SLEEP_FIELD, 0, FIRST_PAUSE_MS);
 	}
 }

@@ -4,7 +4,7 @@ import {ControlBlock} from './control.ts';
 import {hasFixedReply, Dispatcher, NO_REPLY, WOULD_BLOCK} from './dispatch.ts';
 import type {FilesystemOps} from './filesystem.ts';
 import {handleInterrupt, type InterruptContext} from './interrupts.ts';
-import {type LockWaitBuffers, LockWaits, RELEASE_WAIT_MS} from './lock-waits.ts';
+import {type LockWaitBuffers, LockWaits} from './lock-waits.ts';
 import {wakeAllWorkers, ReaderElection} from './reader-election.ts';
 import {mustNotBeRefused, RequestQueue, type QueueBuffers, type DequeuedRequest} from './queue.ts';
 import {RequestStatsWriter} from './stats.ts';
@@ -49,6 +49,9 @@ export const serve = (ops: FilesystemOps): void => {
 
 /** The largest reply other than file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
 const MIN_REPLY_CAPACITY = 65536;
+
+/** Whether a request reports a conflicting lock instead of waiting for it, and so must not overtake a RELEASE. */
+const testsLock = (opcode: number): boolean => opcode === OPCODE.SETLK || opcode === OPCODE.GETLK;
 
 /** Serves requests in one worker thread. */
 class ServingThread {
@@ -130,7 +133,7 @@ class ServingThread {
 			this.#execute();
 			return;
 		}
-		if (!control.leaveFree(slot)) {
+		if ((testsLock(request.opcode) && this.#queue.count > 0) || !control.leaveFree(slot)) {
 			this.#enqueue();
 			this.#serveQueue();
 			return;
@@ -227,13 +230,14 @@ class ServingThread {
 
 	/** Runs all queued requests. The worker must not be counted as free. */
 	#drain(): void {
-		for (;;) {
-			if (this.#queue.count === 0) return;
+		const {slot} = this.#context;
+		while (this.#queue.count > 0) {
 			// A series of queued requests may take long, so let another worker read.
 			this.#election.resign();
+			this.#control.setDequeuing(slot, true);
 			const dequeued = this.#queue.pop(this.#request.memory);
-			if (dequeued === undefined) return;
-			if (this.#resume(dequeued.length)) this.#executeRecorded(dequeued.readAtMs);
+			if (dequeued !== undefined && this.#resume(dequeued.length)) this.#executeRecorded(dequeued.readAtMs);
+			else this.#control.setDequeuing(slot, false);
 		}
 	}
 
@@ -271,14 +275,12 @@ class ServingThread {
 			this.#request,
 		);
 		this.#election.beforeRequest(opcode);
+		if (testsLock(opcode)) this.#lockWaits.awaitReleases();
 		const startMs = performance.now();
-		let result = this.#runOperation();
+		const result = this.#runOperation();
 		const durationMs = performance.now() - startMs;
 		this.#election.recordDuration(opcode, durationMs);
 		this.#stats.recordDuration(opcode, durationMs);
-		// A slow attempt has already waited, as it does during the lock grace period.
-		if (opcode === OPCODE.SETLK && result === Errno.EAGAIN && durationMs < RELEASE_WAIT_MS)
-			result = this.#lockWaits.retryAfterRelease(result, () => this.#runOperation());
 		const mayReply = this.#control.finishRequest(this.#context.slot);
 		if (result === WOULD_BLOCK) {
 			if (mayReply) this.#park(sinceMs);

@@ -6,7 +6,7 @@ import {countLinks} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, fdatasync, fsync, O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
-import {F, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
+import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
 import {STATX} from '../../system/posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
@@ -131,7 +131,8 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			return writable ? guard.sync(generation => reopener.flush(fh, generation)) : 0;
 		},
 
-		release: (_caller, nodeid, fh) => {
+		release: (_caller, nodeid, fh, flockOwner) => {
+			if (flockOwner !== undefined) releaseFlock(fh);
 			// Close first: a thread that concurrently opens a lock handle through this one either sees the close, or its
 			// handle is found below.
 			const fd = handles.close(fh);
@@ -225,6 +226,15 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const lock = handles.pinLockHandle(nodeid, owner);
 		if (lock !== undefined) reopener.unpinAfter(lock, () => releaseLock(lock));
 	};
+
+	/** Unlocks explicitly, because close(2) on the private mount returns before the bricks have released the lock. */
+	const releaseFlock = (fh: number): void =>
+		held.exclusively(fh, () => {
+			const handle = handles.pin(fh);
+			if (handle === undefined) return;
+			held.setFlock(fh, 0);
+			reopener.unpinAfter(handle, () => (handle.flock === 0 ? 0 : flock(handle.fd, LOCK.UN)));
+		});
 
 	/**
 	 * Releases open file description locks (F_OFD_SETLK). The kernel sends no FLUSH for their owner, only RELEASE. POSIX

@@ -78,3 +78,22 @@ test('eviction stops at equal shares', t => {
 	t.is(wait(ALICE), 0);
 	t.true(evicted.every(({uid}) => uid === ALICE));
 });
+
+test('a lock request follows only an earlier RELEASE of its inode, or a request that is leaving the queue', t => {
+	const control = new ControlBlock(createControlBuffer(2));
+	const begin = (slot: number, unique: number, opcode: number, nodeid: number): boolean => {
+		control.prepareSlot(slot);
+		control.beginRequest(slot, unique, 0, opcode, 0, 0, {nodeid, fh: 1});
+		return control.followsRelease(0);
+	};
+	t.false(begin(0, 10, OPCODE.SETLK, 7));
+	control.prepareSlot(1);
+	control.setDequeuing(1, true);
+	t.true(control.followsRelease(0));
+	t.false(begin(1, 8, OPCODE.READ, 7));
+	t.false(begin(1, 8, OPCODE.RELEASE, 6));
+	t.false(begin(1, 12, OPCODE.RELEASE, 7));
+	t.true(begin(1, 8, OPCODE.RELEASE, 7));
+	control.finishRequest(1);
+	t.false(control.followsRelease(0));
+});
