@@ -54,7 +54,7 @@ const LAYERS = [
 	['gluster'],
 	['fuse'],
 	['membership/keys', 'membership'],
-	['system/backing', 'system/subprocess', 'system/posix', 'system/util', 'system'],
+	['system/backing', 'system/subprocess', 'system/posix', 'system/util', 'system', 'system/posix/errno.ts'],
 ].flat();
 
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */

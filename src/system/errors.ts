@@ -1,4 +1,5 @@
 /** Defines the errors that HekaFS reports: a stable code, the resulting exit code, and a remedy. */
+import {getSystemCode} from './posix/errno.ts';
 
 /** Exit codes of `hekafsd` and `hfs_config`. A number once used is never reused; `docs/reference/INTERFACE.md` lists them. */
 export const EXIT = {
@@ -109,11 +110,17 @@ export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	return typeof code === 'string' && code in ERROR_CODES ? (code as HekafsErrorCode) : undefined;
 };
 
+/** The start of Node.js' message for an errno that it does not know. */
+const UNKNOWN_ERRNO = /^(?:Unknown system error -\d+|UNKNOWN): [^,]*/;
+
+const getMessage = (error: Error): string =>
+	error.message.replace(UNKNOWN_ERRNO, text => getSystemCode(error) ?? text);
+
 /** Formats an error with its chain of causes. */
 export const describeCauses = (error: unknown): string => {
 	const parts: string[] = [];
 	for (let e: unknown = error; e !== undefined && parts.length < 8;) {
-		parts.push(e instanceof Error ? e.message : typeof e === 'string' ? e : JSON.stringify(e));
+		parts.push(e instanceof Error ? getMessage(e) : typeof e === 'string' ? e : JSON.stringify(e));
 		e = e instanceof Error ? e.cause : undefined;
 	}
 	// System errors quote paths below an open directory as /proc/self/fd/N/name. Show them as ./name.

@@ -6,7 +6,7 @@ import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import pLimit from 'p-limit';
 import {describeError, HekafsError} from '../../system/errors.ts';
-import {errnoName} from '../../system/posix/errno.ts';
+import {errnoName, getSystemCode} from '../../system/posix/errno.ts';
 import {close} from '../../system/posix/files.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
@@ -423,9 +423,11 @@ export class MirrorFollower {
 
 	#reportWriteError(error: unknown): void {
 		// Omit the file name, which differs on every attempt.
-		const {code, message} = error as NodeJS.ErrnoException;
+		const code = getSystemCode(error);
 		const reason =
-			code === 'EOPNOTSUPP' ? 'its filesystem does not support extended attributes' : (code ?? message);
+			code === 'EOPNOTSUPP'
+				? 'its filesystem does not support extended attributes'
+				: (code ?? describeError(error));
 		const problem = `cannot write to ${this.#options.directory}: ${reason}`;
 		if (problem !== this.problem) this.#options.onProblem(`the mirror is not being updated: ${problem}`);
 		this.problem = problem;

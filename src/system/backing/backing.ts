@@ -6,6 +6,7 @@ import path from 'node:path';
 import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {getSystemCode} from '../posix/errno.ts';
 import {withTimeout} from '../util/wait.ts';
 import {BackingDirectory, type BackingDirent} from './directory.ts';
 
@@ -170,12 +171,9 @@ const CODES: Readonly<Partial<Record<string, HekafsErrorCode>>> = {
 	EINVAL: 'HEKAFS_STATE_INVALID',
 };
 
-const getErrnoCode = (error: unknown): string | undefined =>
-	error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : undefined;
-
 /** Returns the errno name (such as `ENOTEMPTY`) that caused an error from `Backing.call`, if any. */
 export const getCauseErrno = (error: unknown): string | undefined =>
-	error instanceof HekafsError ? getErrnoCode(error.cause) : undefined;
+	error instanceof HekafsError ? getSystemCode(error.cause) : undefined;
 
 /** The verb that describes a call in error messages; "access" for calls not listed. */
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
@@ -207,7 +205,7 @@ const describeFailure = (root: string, {name, args: [file]}: Pick<Call, 'name' |
 };
 
 const callError = (root: string, call: Call, cause: unknown): HekafsError => {
-	const errno = getErrnoCode(cause);
+	const errno = getSystemCode(cause);
 	const code = errno === undefined ? 'HEKAFS_INTERNAL' : (CODES[errno] ?? 'HEKAFS_STATE_UNREADABLE');
 	return new HekafsError(code, describeFailure(root, call), {cause});
 };

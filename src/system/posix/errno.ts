@@ -164,6 +164,17 @@ export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?
 export const systemError = (code: string, message: string): NodeJS.ErrnoException =>
 	Object.assign(new Error(`${code}: ${message}`), {code});
 
-/** Whether a system error has one of these codes, such as `ENOENT`. The cast is safe for any thrown value. */
+/**
+ * Returns the code of any thrown value, such as `ENOENT`. Use it instead of `error.code`: Node.js has no code for EDQUOT,
+ * ESTALE and other errnos that libuv does not know, and calls EOPNOTSUPP `ENOTSUP`.
+ */
+export const getSystemCode = (error: unknown): string | undefined => {
+	const {code, errno = 0, syscall} = (error ?? {}) as NodeJS.ErrnoException;
+	// The `errno` of other errors, such as those of zlib, is not the kernel's.
+	const name = syscall === undefined ? undefined : NAMES.get(-errno);
+	return name ?? (typeof code === 'string' ? code : undefined);
+};
+
+/** Whether a system error has one of these codes, as `getSystemCode` returns them. */
 export const hasErrorCode = (error: unknown, ...codes: string[]): boolean =>
-	codes.includes((error as NodeJS.ErrnoException | undefined)?.code ?? '');
+	codes.includes(getSystemCode(error) ?? '');

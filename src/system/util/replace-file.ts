@@ -12,16 +12,17 @@ import {
 import {open, rename, rm, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
+import {hasErrorCode} from '../posix/errno.ts';
 
 /** Whether an error means that the disk is full or the quota is exceeded. */
-export const isNoSpace = (error: unknown): boolean =>
-	error instanceof Error && 'code' in error && (error.code === 'ENOSPC' || error.code === 'EDQUOT');
+export const isNoSpace = (error: unknown): boolean => hasErrorCode(error, 'ENOSPC', 'EDQUOT');
 
 /** Creates the HEKAFS_NO_SPACE error for a file. */
 export const noSpaceError = (file: string, cause: unknown): HekafsError =>
 	new HekafsError('HEKAFS_NO_SPACE', `no space to write ${file}`, {
 		cause,
-		remedy: 'Free up space on that disk (see df -h). Nothing was changed.',
+		remedy:
+			'Free space or inodes on that disk (see df -h and df -i), or raise its quota. Nothing was changed.',
 	});
 
 const withFile = (file: string, flags: string, use: (fd: number) => void): void => {
