@@ -17,7 +17,7 @@ import {
 } from '../support/faults/disk-faults.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {mountExt4Disk} from '../support/faults/loop-disk.ts';
+import {mountDisk, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -193,4 +193,22 @@ soakTest(NEEDS, 'a client with a stalled disk follows changes of the keyring and
 	await waitFor(async () => (await fetchStatus(h4)).set?.servers.length === 2, {
 		what: 'h4 has the new set',
 	});
+});
+
+soakTest(NEEDS, 'a server that exceeds its quota withdraws, and the advice names the quota', async t => {
+	// On btrfs, statfs(2) does not show the quota, and even an overwrite needs new space.
+	const cluster = await sharedCluster(3, 3, {beforeStart: async host => mountDisk(host, 'btrfs')})(t);
+	const h3 = cluster.host(3);
+	await h3.shell(
+		'cd /var/lib/hekafs && btrfs quota enable . && btrfs quota rescan -W . && btrfs qgroup limit 4K .',
+	);
+	await waitForWithdrawal(cluster, 'has exceeded its quota');
+	for (const host of cluster.lab.hosts) {
+		const reasons = await host.readFile(`${ROOT}/.hekafs/reason`);
+		t.regex(reasons, /Raise the quota/, host.name);
+		t.notRegex(reasons, /disk-failing|dmesg/, host.name);
+	}
+	await checkReadsAndWrites(t, cluster, cluster.host(2));
+	await h3.shell('btrfs quota disable /var/lib/hekafs');
+	await waitUntilReconnected(t, cluster);
 });

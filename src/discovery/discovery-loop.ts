@@ -313,7 +313,7 @@ export class DiscoveryLoop {
 			),
 			failingDisks: this.#options.servers().flatMap(server => {
 				const reasons = reports.find(({node}) => node.uuid === server.uuid)?.reasons ?? [];
-				const disk = reasons.find(({code}) => code === 'disk-failing');
+				const disk = reasons.find(({code}) => code === 'disk-failing' || code === 'quota-exceeded');
 				const isDown = reasons.some(({code}) => code === 'brick-down');
 				return disk === undefined || isDown ? [] : [reasonFor.serverDiskFailing(server, disk)];
 			}),

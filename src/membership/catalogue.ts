@@ -103,6 +103,11 @@ export const CATALOGUE = {
 			'[Free space](#a-full-disk).',
 		],
 	},
+	'quota-exceeded': {
+		reason: 'degraded',
+		finding: ['disk', 'problem', 'the node cannot update its mirror, and a brick on that disk is withdrawn'],
+		help: ['The quota for a brick or state directory is exceeded.', 'Raise the quota, or remove files.'],
+	},
 	'disk-failing': {
 		reason: 'degraded',
 		finding: [

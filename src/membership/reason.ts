@@ -28,6 +28,8 @@ export const REASON_CAUSES = [
 	'start-failed',
 	'port-in-use',
 	'disk-full',
+	'inodes-full',
+	'quota-exceeded',
 	'disk-failing',
 	'link-failing',
 	'rolled-back',

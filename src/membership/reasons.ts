@@ -26,8 +26,14 @@ export const TWO_FILESYSTEMS_REMEDY =
 const joinRemedy = (member: string): string =>
 	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node.`;
 
-const DISK_REMEDY =
-	'Check the disk: `dmesg | tail` shows I/O errors, and a snapshot may have frozen the filesystem.';
+/** The remedy for each fault that withdraws a brick. */
+const FAULT_REMEDIES = {
+	'disk-failing':
+		'Check the disk: `dmesg | tail` shows I/O errors, and a snapshot may have frozen the filesystem.',
+	'link-failing': 'Check the network: `ip -s link` shows the MTU and dropped packets.',
+	'quota-exceeded':
+		'Raise the quota, or remove files that count towards it (see `repquota -a`, `btrfs qgroup show -r DIR` or `zfs get quota`).',
+} as const;
 
 const HEAL_REMEDY =
 	'Wait: the servers heal automatically. To start a heal now, run `echo heal > /etc/hekafs/.hekafs/control`.';
@@ -231,6 +237,13 @@ export const reasonFor = {
 			'Free space on that disk (`du -xh --max-depth 2 DIR | sort -h | tail` shows what uses it). hekafsd then starts the brick, and the other servers heal it.',
 			{cause: 'disk-full', subject: {directory}},
 		),
+	brickWithoutInodes: (directory: string) =>
+		reason(
+			'brick-down',
+			`this node is a config server, but its brick is stopped: the disk of ${directory} has no free inodes`,
+			'Remove files from that disk, however small (`df -i` shows the count). hekafsd then starts the brick, and the other servers heal it.',
+			{cause: 'inodes-full', subject: {directory}},
+		),
 	/**
 	 * @param stamp The rollback stamp found in the brick.
 	 * @param known The later stamp that the servers remember.
@@ -243,22 +256,23 @@ export const reasonFor = {
 			{cause: 'rolled-back'},
 		),
 	/**
-	 * @param cause The fault of the disk or of the link.
+	 * @param fault Describes the fault of the disk or of the link.
 	 * @param backoffMs How long the fault must be absent before the brick returns.
 	 */
-	brickWithdrawn: (cause: string, isLink: boolean, backoffMs: number) =>
+	brickWithdrawn: (fault: string, cause: keyof typeof FAULT_REMEDIES, backoffMs: number) =>
 		reason(
 			'brick-down',
-			`this node is a config server, but its brick is withdrawn: ${cause}`,
-			`${isLink ? 'Check the network: `ip -s link` shows the MTU and dropped packets.' : DISK_REMEDY} The brick returns automatically ${backoffMs / 1000} s after the fault has ended.`,
-			{cause: isLink ? 'link-failing' : 'disk-failing'},
+			`this node is a config server, but its brick is withdrawn: ${fault}`,
+			`${FAULT_REMEDIES[cause]} The brick returns automatically ${backoffMs / 1000} s after the fault has ended.`,
+			{cause},
 		),
 	/** @param fault Names the directory, the device and the fault. */
-	diskFailing: (fault: string) => reason('disk-failing', fault, DISK_REMEDY),
-	/** @param reported The server's own `disk-failing` reason. */
+	diskFailing: (fault: string) => reason('disk-failing', fault, FAULT_REMEDIES['disk-failing']),
+	quotaExceeded: (fault: string) => reason('quota-exceeded', fault, FAULT_REMEDIES['quota-exceeded']),
+	/** @param reported The server's own `disk-failing` or `quota-exceeded` reason. */
 	serverDiskFailing: (server: Server, reported: Reason) =>
 		reason(
-			'server-disk-failing',
+			reported.code === 'quota-exceeded' ? 'disk-full' : 'server-disk-failing',
 			`config server ${formatServer(server)} reports: ${reported.text}`,
 			`On ${server.address}: ${reported.remedy}`,
 			{subject: toSubject(server)},
@@ -282,13 +296,13 @@ export const reasonFor = {
 			: reason(
 					'server-down',
 					`config server ${formatServer(server)} is down`,
-					`Start hekafsd on ${server.address} (${START_COMMANDS}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.uuid}\`.`,
+					`Start hekafsd on ${server.address} (${START_COMMANDS}). If ${server.address} is permanently lost, run \`hfs_config retire ${server.address}\`.`,
 					{subject: toSubject(server)},
 				),
 	diskFull: (server: Server) =>
 		reason(
 			'disk-full',
-			`the disk of config server ${formatServer(server)} is nearly full`,
+			`the disk of config server ${formatServer(server)} is nearly full, or nearly out of inodes`,
 			`Free space or inodes on the disk of the brick on ${server.address}; \`hfs_config doctor\` there shows what uses them. The brick stops if the disk fills up completely.`,
 			{subject: toSubject(server)},
 		),

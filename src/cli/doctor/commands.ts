@@ -42,13 +42,16 @@ export const REMOTE_START_HEKAFSD = remoteStartCommand('hekafsd', 'hekafsd --dae
 export const REMOTE_START_GLUSTERD = remoteStartCommand('glusterd', 'glusterd');
 
 /** Builds a shell expression for the mount point of the filesystem that contains a path. */
-export const mountPointExpression = (path: string): string =>
+const mountPointExpression = (path: string): string =>
 	`"$(df --output=target -- ${shellQuote(path)} | tail -n 1)"`;
 /**
  * Builds a command that lists the largest files on the whole filesystem, since unrelated files may be using the space.
  */
 export const diskUsageCommand = (path: string): string =>
 	`du -xah ${mountPointExpression(path)} | sort -rh | head -n 20`;
+/** Like `diskUsageCommand`, for the directories with the most files. */
+export const inodeUsageCommand = (path: string): string =>
+	`du -x --inodes ${mountPointExpression(path)} | sort -rn | head -n 20`;
 
 /**
  * Builds the command that opens a TCP port in a firewall.

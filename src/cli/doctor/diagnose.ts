@@ -31,6 +31,7 @@ const NODE_UNREACHABLE: readonly FindingCode[] = [
 	'brick-unreachable',
 	'brick-down',
 	'disk-failing',
+	'quota-exceeded',
 ];
 
 /** Findings about servers that may never return. They do not hide the loss of quorum, whose remedy is the way out. */
@@ -83,7 +84,7 @@ const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 		'mount-unresponsive',
 		'not-a-member',
 	],
-	'mirror-incomplete': ['disk-failing', 'disk-full', 'inodes-full'],
+	'mirror-incomplete': ['disk-failing', 'quota-exceeded', 'disk-full', 'inodes-full'],
 	'brick-down': ['disk-full', 'inodes-full', 'glusterfs-shadowed', 'program-missing'],
 	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
 	'no-members': ['glusterd-down', 'not-joined', 'not-a-member'],
@@ -122,7 +123,8 @@ const selectRootCauses = (findings: readonly Finding[]): readonly Finding[] => {
 			return !BAD_LINK.some(cause => codes.has(cause));
 		if (code === 'brick-unreachable')
 			return !findings.some(
-				item => ['brick-down', 'disk-failing'].includes(item.code) && item.subject === subject,
+				item =>
+					['brick-down', 'disk-failing', 'quota-exceeded'].includes(item.code) && item.subject === subject,
 			);
 		return SUPPRESSED_BY[code]?.some(cause => cause !== code && codes.has(cause)) !== true;
 	});

@@ -8,7 +8,13 @@ import {type Reason} from '../../membership/reason.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type ServerSet, computeSetId} from '../../membership/server-set.ts';
 import {describeSpace} from '../../membership/space.ts';
-import {directMountCommand, hfsConfigCommand, diskUsageCommand, REMOTE_START_HEKAFSD} from './commands.ts';
+import {
+	directMountCommand,
+	hfsConfigCommand,
+	diskUsageCommand,
+	inodeUsageCommand,
+	REMOTE_START_HEKAFSD,
+} from './commands.ts';
 import {isIdentityCode} from './examine-identity.ts';
 import {linkDownFinding, seesServer} from './examine-links.ts';
 import {withFindings, combineResults, notChecked} from './examine-machine.ts';
@@ -65,6 +71,7 @@ const NODE_LOCAL_REASONS: ReadonlySet<FindingReasonCode> = new Set([
 	'mount-unresponsive',
 	'brick-down',
 	'disk-failing',
+	'quota-exceeded',
 	'mirror-incomplete',
 	'epoch-differs',
 	'filesystem-differs',
@@ -110,6 +117,8 @@ const brickRemedy = ({cause, subject, remedy}: Reason, target: LocalNodeObservat
 			command: diskUsageCommand(subject.directory),
 			text: 'Free some disk space; hekafsd then restarts the brick. The command lists the largest files.',
 		};
+	if (cause === 'inodes-full' && subject?.directory !== undefined)
+		return {command: inodeUsageCommand(subject.directory), text: remedy};
 	if (cause === 'link-failing')
 		return {
 			command: 'ip -s link',
@@ -210,6 +219,7 @@ const chooseRemedy = (
 		case 'glusterd-reset':
 		case 'not-joined':
 		case 'peer-untrusted':
+		case 'quota-exceeded':
 		case 'mirror-incomplete':
 		case 'filesystem-differs':
 			return remedy(null, reason.remedy);
@@ -234,7 +244,7 @@ const toFinding = (
 
 /** Replaces `brick-down` with the code of its cause, if that has one. */
 const toSpecificCode = ({code, cause}: Reason): Reason['code'] =>
-	cause === 'port-in-use' || cause === 'disk-failing' ? cause : code;
+	cause === 'port-in-use' || cause === 'disk-failing' || cause === 'quota-exceeded' ? cause : code;
 
 /**
  * Builds the finding for a member that reports a third node as down, if this node reaches that server's brick and its

@@ -5,7 +5,7 @@ import {
 	diskUsageCommand,
 	startGlusterdCommand,
 	startHekafsdCommand,
-	mountPointExpression,
+	inodeUsageCommand,
 } from './commands.ts';
 import {
 	type DoctorCheckResult,
@@ -176,10 +176,10 @@ const checkDisk = ({
 						'inodes-full',
 						path,
 						`${purpose}: only ${freeInodes} of ${totalInodes} inodes free at ${path}`,
-						{
-							...show,
-							command: `du -x --inodes ${mountPointExpression(path)} | sort -rn | head -n 20`,
-						},
+						localRemedy(
+							inodeUsageCommand(path),
+							'Remove files. The command shows the directories with the most.',
+						),
 					),
 				]
 			: []),

@@ -192,7 +192,7 @@ const checkOutbound = (
 	const removalAdvice =
 		brick === null
 			? `\`gluster --mode=script peer detach ${name} force\`. This revokes its key; to return, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
-			: `\`hfs_config retire ${uuid}\``;
+			: `\`hfs_config retire ${name}\``;
 	if (isUnresponsive(member))
 		return withFindings(
 			explainByWitness(member, observed) ??

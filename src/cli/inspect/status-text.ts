@@ -39,7 +39,9 @@ const spaceLines = ({space}: StatusReport): readonly SummaryLine[] =>
 const historyLines = ({history}: StatusReport): readonly SummaryLine[] => {
 	if (history === undefined) return [];
 	const {since, bytes, days, limitBytes, fileLimitBytes} = history;
-	const extent = since === null ? 'not begun' : `since ${formatTime(since)}, ${formatSize(bytes ?? 0)}`;
+	// The size can be an hour old, so `0 B` would suggest that later changes were not recorded.
+	const size = bytes === null || bytes === 0 ? '' : `, ${formatSize(bytes)} at the last check`;
+	const extent = since === null ? 'not begun' : `since ${formatTime(since)}${size}`;
 	const limits = `${formatCount(days, 'day')}, ${formatSize(limitBytes)}, ${formatSize(fileLimitBytes)} per file`;
 	return [['History', `${extent} (limits: ${limits})`]];
 };

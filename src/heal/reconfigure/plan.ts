@@ -267,7 +267,7 @@ export const refuseIfServerDown = (
 		if (!isUp)
 			return refuse(
 				`config server ${formatServer(server)} is down`,
-				`Start hekafsd on ${server.address}. If that server is permanently lost, run: hfs_config retire ${server.uuid}`,
+				`Start hekafsd on ${server.address}. If that server is permanently lost, run: hfs_config retire ${server.address}`,
 			);
 		if (server.uuid !== observation.self.uuid && answer?.kind !== 'report')
 			return refuse(

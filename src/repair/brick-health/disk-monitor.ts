@@ -1,7 +1,8 @@
-/** Detects a local disk that is stalled, very slow, read-only or failing, by timing one small synchronous write. */
+/** Detects a local disk that is stalled, very slow, read-only, over quota or failing, by timing one small synchronous write. */
 import {constants} from 'node:fs';
 import {open} from 'node:fs/promises';
 import {findMountOf} from '../../gluster/mount-point.ts';
+import {getSystemCode} from '../../system/posix/errno.ts';
 import {type Clock, withTimeout} from '../../system/util/wait.ts';
 
 /** A write that takes this long counts as slow. One change of a file costs a brick about ten synchronous writes. */
@@ -14,7 +15,6 @@ const SLOW_WRITES = 3;
 /** Errors that say nothing against the disk. A full disk and a lost brick have their own reasons. */
 const HARMLESS_ERRORS = new Set([
 	'ENOSPC',
-	'EDQUOT',
 	'ENOENT',
 	'ENOTDIR',
 	'EACCES',
@@ -25,7 +25,7 @@ const HARMLESS_ERRORS = new Set([
 ]);
 
 export interface DiskFault {
-	readonly kind: 'stalled' | 'slow' | 'read-only' | 'failing';
+	readonly kind: 'stalled' | 'slow' | 'read-only' | 'over-quota' | 'failing';
 	/** Such as `the disk of /var/lib/hekafs (/dev/sdb1) is read-only`. Constant while the fault lasts. */
 	readonly text: string;
 }
@@ -34,6 +34,7 @@ const PREDICATES: Readonly<Record<DiskFault['kind'], string>> = {
 	stalled: `has not completed a write for more than ${STALLED_MS / 1000} s`,
 	slow: `takes more than ${SLOW_MS} ms per write`,
 	'read-only': 'is read-only',
+	'over-quota': 'has exceeded its quota',
 	failing: 'returns I/O errors',
 };
 
@@ -55,7 +56,7 @@ export class DiskMonitor {
 	#running: {readonly startMs: number; readonly done: Promise<void>} | undefined;
 	/** The latest writes, oldest first: the time in all, and the part of it that is attributed to the disk. */
 	#recent: ReadonlyArray<{readonly totalMs: number; readonly diskMs: number}> = [];
-	#error: 'read-only' | 'failing' | undefined;
+	#error: DiskFault['kind'] | undefined;
 	#fault: DiskFault | undefined;
 
 	/**
@@ -125,8 +126,10 @@ export class DiskMonitor {
 		this.#error = await this.#write().then(
 			() => undefined,
 			(error: unknown) => {
-				const {code = ''} = error as NodeJS.ErrnoException;
+				const code = getSystemCode(error) ?? '';
 				if (HARMLESS_ERRORS.has(code)) return undefined;
+				// statfs(2) need not show a quota, so only this fault stops a brick that cannot record its changes (G16).
+				if (code === 'EDQUOT') return 'over-quota';
 				return code === 'EROFS' ? 'read-only' : 'failing';
 			},
 		);

@@ -69,9 +69,11 @@ export class FullDiskGuard {
 			node.diskFull = false;
 			return;
 		}
-		if (!node.diskFull) node.ports.log("the brick's disk is full; stopping the brick until space is freed");
+		const reason =
+			space.freeInodes === 0 ? reasonFor.brickWithoutInodes(directory) : reasonFor.brickFull(directory);
+		if (!node.diskFull) node.ports.log(reason.text);
 		node.diskFull = true;
-		node.problems.set('brick', reasonFor.brickFull(directory));
+		node.problems.set('brick', reason);
 		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
 		await node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
 	}

@@ -92,6 +92,7 @@ export class LocalDisks {
 			each => each !== undefined && each.kind !== 'slow',
 		);
 		if (fault === undefined) node.problems.delete('disk');
+		else if (fault.kind === 'over-quota') node.problems.set('disk', reasonFor.quotaExceeded(fault.text));
 		else node.problems.set('disk', reasonFor.diskFailing(fault.text));
 		onCheck();
 	}

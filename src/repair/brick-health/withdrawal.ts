@@ -215,7 +215,7 @@ export class BrickWithdrawal {
 	}
 
 	async #withdraw(cause: string): Promise<void> {
-		const {node, killBrick, onChange} = this.#options;
+		const {node, disk, killBrick, onChange} = this.#options;
 		const nowMs = node.ports.now();
 		const isRelapse = nowMs - this.#returnedAtMs < RELAPSE_WITHIN_MS;
 		this.#backoffMs = isRelapse ? Math.min(BACKOFF_MS.max, 2 * this.#backoffMs) : BACKOFF_MS.initial;
@@ -223,7 +223,12 @@ export class BrickWithdrawal {
 		this.#isLinkBad = cause === FLAPPING;
 		this.#consents = undefined;
 		node.withdrawnBrick = node.state?.brick?.directory;
-		const reason = reasonFor.brickWithdrawn(cause, this.#isLinkBad, this.#backoffMs);
+		const diskCause = disk()?.fault?.kind === 'over-quota' ? 'quota-exceeded' : 'disk-failing';
+		const reason = reasonFor.brickWithdrawn(
+			cause,
+			this.#isLinkBad ? 'link-failing' : diskCause,
+			this.#backoffMs,
+		);
 		node.problems.set('brick', reason);
 		node.ports.log(reason.text);
 		const kill = async (): Promise<void> =>

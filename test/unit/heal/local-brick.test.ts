@@ -94,7 +94,7 @@ for (const step of ['start', 'startSelfHeal'] as const)
 			await run.awaitConvergence();
 			const {node} = run.cluster.daemon(3);
 			const {set, brick} = node.state!;
-			const reason = reasonFor.brickWithdrawn('its link is bad', true, 10_000);
+			const reason = reasonFor.brickWithdrawn('its link is bad', 'link-failing', 10_000);
 			const withdraw = async (): Promise<void> => {
 				node.withdrawnBrick = brick!.directory;
 				node.problems.set('brick', reason);

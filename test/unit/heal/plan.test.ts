@@ -229,7 +229,7 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 	[
 		'a server down',
 		withResponses({...joining, up: uuids(1)}, [2, UNRESPONSIVE]),
-		/^HEKAFS_REFUSED: .*h2 .* is down.*hfs_config retire 0/,
+		/^HEKAFS_REFUSED: .*h2 .* is down.*hfs_config retire h2/,
 	],
 	['a brick that is restarted', {...joining, up: uuids(1)}, /^HEKAFS_BUSY: the brick of .*h2 .* is down/],
 	[

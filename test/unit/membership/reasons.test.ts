@@ -57,6 +57,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'not-reached': machineReasonFor.notReached('h3', 'no route'),
 	'glusterd-reset': machineReasonFor.glusterdReset(uuidOf(1), 'it has no peers'),
 	'peer-untrusted': reasonFor.peerUntrusted('h3', 'it does not use TLS'),
+	'quota-exceeded': reasonFor.quotaExceeded('the disk of /srv (/dev/sdb1) has exceeded its quota'),
 	'disk-failing': reasonFor.diskFailing('the disk of /var/lib/hekafs (/dev/sdb1) is read-only'),
 	'server-disk-failing': reasonFor.serverDiskFailing(
 		serverOf(2),
@@ -137,6 +138,10 @@ test('has distinct texts for the causes that share a code', t => {
 	t.regex(full.text, /the disk of \/srv\/brick is full/);
 	t.regex(full.remedy, /^On h2: Free space/);
 	t.is(new Set(Object.values(samples).map(r => r.code)).size, REASON_CODES.length);
+});
+
+test('advises retire with the host name', t => {
+	t.regex(samples['server-down'].remedy, /`hfs_config retire h2`/);
 });
 
 test('replaces tabs and newlines that would break the line', t => {

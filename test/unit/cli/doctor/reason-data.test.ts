@@ -19,8 +19,9 @@ const CLAIM = {hostname: 'copy', ip: '10.0.0.9'} as Parameters<typeof machineRea
 const REASONS: readonly Reason[] = [
 	reasonFor.brickLost('gone'),
 	reasonFor.brickFull('/srv/a brick'),
-	reasonFor.brickWithdrawn('bad', true, 1000),
-	reasonFor.brickWithdrawn('bad', false, 1000),
+	reasonFor.brickWithoutInodes('/srv/a brick'),
+	reasonFor.brickWithdrawn('bad', 'link-failing', 1000),
+	reasonFor.brickWithdrawn('bad', 'disk-failing', 1000),
 	reasonFor.serverDown(SERVER),
 	reasonFor.serverNeeded(SET, new Set(), 'x'),
 	reasonFor.markerMissing(SERVER, SET),

@@ -17,14 +17,24 @@ import {FILESYSTEM, SET} from '../../../support/http-node.ts';
 const diagnoseReason = (reason: Reason) => onlyFinding(withReasons(reason));
 
 test('tells a brick withdrawn for its disk from one withdrawn for its link', t => {
-	t.like(diagnoseReason(reasonFor.brickWithdrawn('the disk of /srv/b is read-only', false, 10_000)), {
-		code: 'disk-failing',
-		remedy: {command: 'dmesg | tail -n 30'},
-	});
-	t.like(diagnoseReason(reasonFor.brickWithdrawn('it keeps dropping out', true, 10_000)), {
+	t.like(
+		diagnoseReason(reasonFor.brickWithdrawn('the disk of /srv/b is read-only', 'disk-failing', 10_000)),
+		{
+			code: 'disk-failing',
+			remedy: {command: 'dmesg | tail -n 30'},
+		},
+	);
+	t.like(diagnoseReason(reasonFor.brickWithdrawn('it keeps dropping out', 'link-failing', 10_000)), {
 		code: 'brick-down',
 		remedy: {command: 'ip -s link'},
 	});
+});
+
+test('advises by what a disk lacks: quota or inodes', t => {
+	const {code, remedy} = diagnoseReason(reasonFor.brickWithdrawn('over quota', 'quota-exceeded', 10_000));
+	t.deepEqual([code, remedy.command], ['quota-exceeded', null]);
+	t.regex(remedy.text, /^Raise the quota/);
+	t.regex(diagnoseReason(reasonFor.brickWithoutInodes('/srv/b')).remedy.command!, /--inodes/);
 });
 
 test('advises a scrub for replicas that differ', t => {

@@ -150,3 +150,11 @@ test('wraps at spaces and does not split long words', t => {
 	t.deepEqual(wrap('x'.repeat(30), 10, ''), ['x'.repeat(30)]);
 	t.deepEqual(wrap('', 10, ''), []);
 });
+
+test('shows the size of the history only as a past measurement, and never as 0 B', t => {
+	const limits = {days: 30, limitBytes: 1 << 20, fileLimitBytes: 1024};
+	const format = (bytes: number): string =>
+		formatStatus({...REPORT, history: {...limits, since: '2026-01-02T03:03:00.000Z', bytes}}, [], plain, 100);
+	t.regex(format(0), /^History: +since 2026-01-02 03:03:00 UTC \(limits/m);
+	t.regex(format(2048), /UTC, 2\.0 KiB at the last check \(limits/);
+});

@@ -1,6 +1,8 @@
 /** Tests the classification of a disk by the results of its probe writes. */
+import {getSystemErrorName} from 'node:util';
 import test from 'ava';
 import {DiskMonitor, SLOW_MS, STALLED_MS} from '../../../../src/repair/brick-health/disk-monitor.ts';
+import {Errno} from '../../../../src/system/posix/errno.ts';
 import {sleep} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 
@@ -15,7 +17,7 @@ class FakeDisk {
 	latencyMs = 1;
 	/** Delays every call, with or without a disk. */
 	cpuWaitMs = 0;
-	errorCode: string | undefined;
+	errorCode: keyof typeof Errno | undefined;
 	writes = 0;
 
 	async #waitForCpu(): Promise<void> {
@@ -25,7 +27,10 @@ class FakeDisk {
 	async #write(): Promise<void> {
 		this.writes++;
 		await sleep(this.clock, this.cpuWaitMs + this.latencyMs);
-		if (this.errorCode !== undefined) throw Object.assign(new Error('write'), {code: this.errorCode});
+		if (this.errorCode === undefined) return;
+		// As Node.js does, which has no name for some errnos.
+		const errno = Errno[this.errorCode];
+		throw Object.assign(new Error('write'), {errno, code: getSystemErrorName(errno), syscall: 'write'});
 	}
 
 	/** Returns the kind of the fault after one check. */
@@ -67,6 +72,7 @@ test('a busy machine does not make a disk slow, and does not hide a slow one', a
 for (const [code, kind] of [
 	['EROFS', 'read-only'],
 	['EIO', 'failing'],
+	['EDQUOT', 'over-quota'],
 	['ENOSPC', undefined],
 	['ENOENT', undefined],
 ] as const)
