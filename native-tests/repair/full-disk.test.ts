@@ -5,7 +5,7 @@
 
 import {ROOT, fetchStatus, waitForSentinel, waitForReason} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {fillDisk, freeDiskSpace, mountExt4Disk} from '../support/faults/loop-disk.ts';
+import {fillDisk, freeDiskSpace, mountExt4Disk, useUpInodes} from '../support/faults/loop-disk.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -13,6 +13,44 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3, 3, {beforeStart: mountExt4Disk});
+
+/** Creates 60 names, and lists a few. After SIGUSR1, lists the rest and prints the numbers of all and of distinct names. */
+const LIST_IN_TWO_PARTS = `import ctypes, os, signal, struct, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+os.mkdir(sys.argv[1])
+for i in range(60): os.mknod(f'{sys.argv[1]}/{i:0100}')
+libc, records = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(1024)
+fd, names = os.open(sys.argv[1], os.O_RDONLY), []
+def list_part():
+    size, at = libc.getdents64(fd, records, len(records)), 0
+    if size < 0: sys.exit(os.strerror(ctypes.get_errno()))
+    while at < size:
+        names.append(records.raw[at + 19:].split(b'\\0')[0])
+        at += struct.unpack_from('H', records, at + 16)[0]
+    return size
+list_part()
+print('paused', flush=True)
+signal.sigwait([signal.SIGUSR1])
+while list_part(): pass
+print(len(names), len(set(names)))`;
+
+nativeTest(NEEDS, 'a server without inodes stops its brick, and a listing continues on another', async t => {
+	const cluster = await threeServers(t);
+	const h3 = cluster.host(3);
+	// A server lists its own brick, and not its mirror while it is writing. Each disk has its own order and offsets.
+	await using lister = await h3.spawn(['python3', '-c', LIST_IN_TWO_PARTS, `${ROOT}/listed`]);
+	await lister.waitForOutput(/^paused$/m);
+	await using filler = await useUpInodes(h3);
+	await waitForReason([h3], /has no free inodes/);
+	await waitFor(() => h3.processes('--process-name brick').length === 0, {what: 'the brick has stopped'});
+	lister.signal('SIGUSR1');
+	await lister.exited;
+	t.is(lister.output(), 'paused\n62 62\n');
+	filler.signal('SIGKILL');
+	await filler.exited;
+	await freeDiskSpace(h3);
+	await cluster.waitUntilHealed();
+});
 
 nativeTest(
 	NEEDS,

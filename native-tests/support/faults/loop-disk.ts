@@ -4,6 +4,7 @@
  */
 import {run} from '../child.ts';
 import {type Cluster, waitForSentinel} from '../cluster/cluster.ts';
+import {type HostProcess} from '../lab/host-process.ts';
 import {type Host} from '../lab/lab-host.ts';
 
 const DIRECTORY = '/var/lib/hekafs';
@@ -106,9 +107,19 @@ export const leaveFreeSpace = async (host: Host, mib: number): Promise<void> => 
 	await host.shell(`fallocate -l $(($(stat -f -c '%f * %S' ${DIRECTORY}) - ${mib << 20})) ${FILLER_FILE}`);
 };
 
-/** Undoes `fillDisk` and `leaveFreeSpace`. */
+/** Starts a process that takes all inodes of the host's disk, including those that other processes free later. */
+export const useUpInodes = async (host: Host): Promise<HostProcess> => {
+	const script = `import itertools, os, time
+os.mkdir('${FILLER_FILE}')
+for i in itertools.count():
+    try: os.mknod(f'${FILLER_FILE}/{i}')
+    except OSError: time.sleep(0.05)`;
+	return host.spawn(['python3', '-c', script]);
+};
+
+/** Undoes `fillDisk`, `leaveFreeSpace` and `useUpInodes`. */
 export const freeDiskSpace = async (host: Host): Promise<void> => {
-	await host.run(['rm', FILLER_FILE]);
+	await host.run(['rm', '-r', FILLER_FILE]);
 	// Without the sync, the file would reappear after a power cut.
 	await host.run(['sync', '-f', DIRECTORY]);
 };

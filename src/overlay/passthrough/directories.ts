@@ -156,9 +156,12 @@ export const directoryOperations = (ctx: ThreadContext): DirectoryOperations => 
 							({cookie} = chunk);
 							continue;
 						}
-						names.save(fh);
 						// Return the entries so far. The kernel requests the rest and gets the error then.
-						return isErrno(chunk) && !names.hasEmitted ? chunk : 0;
+						const result = isErrno(chunk) && !names.hasEmitted ? chunk : 0;
+						// AFR chooses another brick only at offset 0 (GLUSTER.md G45).
+						if (isErrno(result)) names.restart();
+						names.save(fh);
+						return result;
 					}
 				}),
 			),

@@ -1,6 +1,6 @@
 /**
- * Tracks the names already returned for an open directory. Each mount and the mirror have their own order and offsets,
- * so a listing that crosses a switch restarts and skips the names returned before.
+ * Tracks the names already returned for an open directory. Each mount, each brick and the mirror have their own order
+ * and offsets, so a listing that crosses a switch or loses its brick restarts and skips the names returned before.
  */
 import {type HandleTable} from '../tables/handle-table.ts';
 
@@ -64,7 +64,7 @@ export class ListedNames {
 		const restarts = this.#isComplete && (hasMoved || this.#end <= endBefore);
 		this.hasEmitted = false;
 		entries[0] = generation;
-		if (restarts) entries[1] = (this.#end - HEADER) / PAIR;
+		if (restarts) entries.set([(this.#end - HEADER) / PAIR, Math.random()], 1);
 		this.#earlierKeys.clear();
 		for (let i = 0; i < entries[1]!; i++) this.#earlierKeys.add(entries[HEADER + i * PAIR + 1]!);
 		return restarts ? 0n : offset;
@@ -95,6 +95,11 @@ export class ListedNames {
 		if (!this.#isComplete || this.#end === this.#entries.length) return;
 		this.#entries[this.#end++] = position;
 		this.#entries[this.#end++] = key;
+	}
+
+	/** Makes the next `resume` start over as after a switch, unless the listing has too many names for that. */
+	restart(): void {
+		if (this.#isComplete) this.#entries[0] = 0;
 	}
 
 	/** Stores the state with the pinned handle. */
