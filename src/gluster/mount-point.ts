@@ -15,6 +15,8 @@ export interface Mount {
 	/** The st_dev of files in the mount. For FUSE, `minor` is the number in /sys/fs/fuse/connections. */
 	readonly major: number;
 	readonly minor: number;
+	/** What is mounted, as a path within its filesystem. Ends in `//deleted` if that name is gone. */
+	readonly root: string;
 	/** Bytes: a path need not be UTF-8. */
 	readonly mountPoint: Buffer;
 	readonly options: readonly string[];
@@ -37,7 +39,7 @@ const parseLine = (line: string): Mount | undefined => {
 	const fields = line.split(' ');
 	// Any number of optional fields may follow the sixth, terminated by a single '-'.
 	const dash = fields.indexOf('-', 6);
-	const [id, parentId, device, , mountPoint, options] = fields;
+	const [id, parentId, device, root = '', mountPoint, options] = fields;
 	const [type, source] = dash === -1 ? [] : fields.slice(dash + 1);
 	const numbers = /^(\d+):(\d+)$/.exec(device ?? '');
 	if (
@@ -53,6 +55,7 @@ const parseLine = (line: string): Mount | undefined => {
 		parentId: Number(parentId),
 		major: Number(numbers[1]),
 		minor: Number(numbers[2]),
+		root: unescape(root).toString(),
 		mountPoint: unescape(mountPoint),
 		options: options.split(','),
 		type,

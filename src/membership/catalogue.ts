@@ -18,7 +18,7 @@ export const DOCTOR_CHECKS = {
 	clocks: 'Clock synchronization',
 	versions: 'Software versions across nodes',
 	xattr: 'Extended attribute support',
-	mounts: 'Stale mounts',
+	mounts: 'Mounts',
 	agreement: 'Server set, markers and heals',
 } as const;
 export type CheckName = keyof typeof DOCTOR_CHECKS;
@@ -328,6 +328,13 @@ export const CATALOGUE = {
 		help: [
 			'Files have more extended attributes than the limit.',
 			'[Remove some](#oversized-extended-attributes).',
+		],
+	},
+	'file-bind-mounted': {
+		finding: ['mounts', 'warning', 'the mount keeps showing the old content when the file is replaced'],
+		help: [
+			'A single file is bind-mounted, as in a container.',
+			'[Bind-mount its directory](MIGRATING.md#containers).',
 		],
 	},
 	'mount-leftover': {

@@ -104,6 +104,7 @@ export const HEALTHY: Observations = {
 	}),
 	oversizedPaths: [],
 	staleMounts: asObserved([]),
+	fileMounts: asObserved([]),
 	names: [
 		{name: 'alpha', node: null, addresses: ['10.0.0.1'], problem: ''},
 		{name: 'beta', node: NODE_B, addresses: ['10.0.0.2'], problem: ''},

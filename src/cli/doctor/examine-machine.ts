@@ -341,6 +341,20 @@ const checkOversizedXattrs = ({self, report, oversizedPaths}: Observations): Doc
 	return withFindings(createFinding('xattrs-oversized', '', describeOversized(files.join(', ')), remedy));
 };
 
+const checkFileMounts = ({fileMounts}: Observations): DoctorCheckResult =>
+	checkObserved('mounts', fileMounts, list =>
+		withFindings(
+			...list.map(({path, pid, target}) =>
+				createFinding(
+					'file-bind-mounted',
+					path,
+					`${path} is bind-mounted as a single file, at ${target} in process ${pid}`,
+					localRemedy(null, 'Bind-mount its directory instead.'),
+				),
+			),
+		),
+	);
+
 const checkStaleMounts = ({staleMounts: observed, hekafsd: daemon}: Observations): DoctorCheckResult => {
 	// The next hekafsd takes these mounts over, so the stopped daemon is the only finding.
 	if (daemon.kind === 'seen' && daemon.value.kind !== 'running')
@@ -450,6 +464,7 @@ export const checkMachine = (observed: Observations): DoctorCheckResult => {
 					checkBlockSize(observed),
 					checkOversizedXattrs(observed),
 					checkStaleMounts(observed),
+					checkFileMounts(observed),
 				]
 			: []),
 	]);

@@ -58,6 +58,15 @@ export interface StaleMount {
 	readonly pid: number | null;
 }
 
+/** A file of the overlay that is bind-mounted without its directory. */
+export interface FileMount {
+	/** Its path below the overlay's mount point. */
+	readonly path: string;
+	/** A process that has the mount, and the mount point in that process. */
+	readonly pid: number;
+	readonly target: string;
+}
+
 export interface NameObservation {
 	readonly name: string;
 	/** Null for this node's own name. */
@@ -183,6 +192,7 @@ export interface Observations {
 	/** `ScrubRecord.oversizedPaths` of the last scrub; empty if this node has not received them. */
 	readonly oversizedPaths: readonly string[];
 	readonly staleMounts: Observed<readonly StaleMount[]>;
+	readonly fileMounts: Observed<readonly FileMount[]>;
 	readonly names: readonly NameObservation[];
 	readonly addresses: readonly AddressObservation[];
 	readonly routes: Observed<readonly BlockingRoute[]>;

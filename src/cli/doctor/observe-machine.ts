@@ -1,9 +1,15 @@
 /** Observes the local machine: GlusterFS programs, /dev/fuse, disks, extended attributes and stale mounts. */
 import {constants} from 'node:fs';
-import {access, open, readFile, realpath, stat} from 'node:fs/promises';
+import {access, open, readdir, readFile, readlink, realpath, stat} from 'node:fs/promises';
 import {extname, dirname, join} from 'node:path';
 import {fileURLToPath} from 'node:url';
-import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../../gluster/mount-point.ts';
+import {
+	GLUSTER_MOUNT_TYPE,
+	type Mount,
+	mountsBelow,
+	parseMountTable,
+	readMountTable,
+} from '../../gluster/mount-point.ts';
 import {findByName} from '../../gluster/process.ts';
 import {OVERLAY_TYPE} from '../../overlay/mountpoint.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
@@ -11,6 +17,7 @@ import {DEFAULT_PATH, SBIN_DIRECTORIES, runDiagnosticCommand} from '../../system
 import {type DaemonConfig} from '../../daemon/settings/config.ts';
 import {
 	type DiskObservation,
+	type FileMount,
 	type StaleMount,
 	type Observations,
 	type ProgramObservation,
@@ -217,4 +224,27 @@ export const findStaleMounts = async (
 		path.startsWith(repairs) ||
 		(path.startsWith(generations) && Number(path.slice(generations.length)) > generation);
 	return all.filter(({path, pid}) => pid === null || !isActive(path));
+};
+
+/** Finds the files of the overlay that are bind-mounted in any mount namespace, such as a container's. */
+export const findFileMounts = async ({mountpoint}: DaemonConfig): Promise<readonly FileMount[]> => {
+	const overlay = readMountTable().findLast(
+		mount => mount.type === OVERLAY_TYPE && mount.mountPoint.toString() === mountpoint,
+	);
+	const namespaces = new Set<string>();
+	const found = new Map<string, FileMount>();
+	for (const pid of (await readdir('/proc')).map(Number).filter(Boolean)) {
+		// A process may have exited meanwhile.
+		const namespace = await readlink(`/proc/${pid}/ns/mnt`).catch(() => '');
+		if (namespaces.has(namespace)) continue;
+		namespaces.add(namespace);
+		const table = parseMountTable(await readFile(`/proc/${pid}/mountinfo`).catch(() => Buffer.alloc(0)));
+		for (const {type, minor, root, mountPoint} of table) {
+			if (type !== OVERLAY_TYPE || minor !== overlay?.minor || root === '/') continue;
+			const path = mountpoint + root.replace(/\/\/deleted$/, '');
+			if (found.has(path) || (await runDiagnosticCommand('test', ['-d', path])).exitCode === 0) continue;
+			found.set(path, {path, pid, target: mountPoint.toString()});
+		}
+	}
+	return [...found.values()];
 };

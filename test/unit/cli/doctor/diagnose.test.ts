@@ -191,6 +191,11 @@ test('reports missing xattr support, and unmounts only an empty filesystem', t =
 	t.is(onlyFinding({xattr: asObserved({...xattr, emptyMount: false})}).remedy.command, null);
 });
 
+test('points out a file that is bind-mounted without its directory', t => {
+	const fileMounts = asObserved([{path: '/etc/hekafs/a.conf', pid: 12, target: '/etc/a.conf'}]);
+	t.like(onlyFinding({fileMounts}), {code: 'file-bind-mounted', subject: '/etc/hekafs/a.conf'});
+});
+
 test('unmounts a stale mount and kills its process', t => {
 	t.is(
 		onlyFinding({staleMounts: asObserved([{path: '/run/hekafs/gen/9', pid: null}])}).remedy.command,

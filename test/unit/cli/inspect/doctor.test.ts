@@ -33,7 +33,7 @@ test('marks problems, warnings and incomplete checks, with details below each ch
 		text,
 		/^\u2717 glusterd\n {4}glusterd-down: glusterd is not running\n {6}Impact: .+\n {6}Remedy: Start glusterd\.\n {8}glusterd\n\u2713/m,
 	);
-	t.regex(text, /^\u26A0 Stale mounts\n {4}mount-leftover: /m);
+	t.regex(text, /^\u26A0 Mounts\n {4}mount-leftover: /m);
 	t.regex(text, /^\? Routes to other nodes\n {4}Not checked: routes: timed out\n/m);
 	t.regex(text, /\n12 of 15 checks passed; 1 problem, 1 warning, 1 incomplete check\.\n$/);
 });
