@@ -15,6 +15,8 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {checkConcurrentMkdir, checkRemovedDirectories, type RaceNode} from '../support/clients/races.ts';
 import {fetchReadCounts, listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {runDoctor} from '../support/cluster/doctor.ts';
+import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -202,8 +204,7 @@ nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it 
 		}
 		const progress = {isChanged: false};
 		const changing = writer.run(...change).finally(() => (progress.isChanged = true));
-		// A file that is replaced during the open may give ESTALE, so these results are not checked.
-		while (!progress.isChanged) await reader.call('read', path);
+		while (!progress.isChanged) t.regex(String(await reader.run('read', path)), /^(old|new)$/);
 		await changing;
 		t.is(await reader.run('read', path), 'new', change[0]);
 		await writer.run('close', 'f');
@@ -243,6 +244,116 @@ nativeTest(NEEDS, 'a descriptor opened from the mirror follows its file and supp
 	// The kernel sends RELEASE after close(2) has returned.
 	await waitFor(async () => 'value' in (await a2.call('flock', 'locked')), {what: 'h2 gets the lock'});
 });
+
+nativeTest(NEEDS, 'a bind-mounted or open file stays readable after any node has replaced it', async t => {
+	const names = ['mv', 'sed', 'local', 'rm', 'apply', 'edit', 'restore', 'moved'];
+	const {hosts, agents} = await setUp(
+		t,
+		'bound',
+		`mkdir d; for f in ${names.join(' ')} open; do printf first >$f; done; printf other >d/f`,
+	);
+	const [h1, h2, h4] = hosts;
+	const [, a2, a4] = agents;
+	await closeHistoryGaps(h1);
+	const bind = 'for f in "$@"; do : >/srv/$f; mount --bind $f /srv/$f; done; mount --bind d /mnt';
+	const container = await h4.spawn([
+		...['unshare', '--mount', 'sh', '-ec'],
+		`cd ${ROOT}/bound; mount -t tmpfs tmpfs /srv; ${bind}; echo "pid $$"; exec sleep infinity`,
+		...['sh', ...names],
+	]);
+	t.teardown(async () => container[Symbol.asyncDispose]());
+	await container.waitForOutput(/^pid \d+$/m);
+	const inContainer = `/proc/${/^pid (\d+)$/m.exec(container.output())![1]!}/root/srv`;
+	await a4.run('open', 'open', 'open', 'r');
+
+	// No mirror need have the last content of these files.
+	const rewrite = (name: string): string => `printf 'old ${name}' >${name}`;
+	await a2.run('setxattr', 'mv', 'user.a', 'b');
+	await h2.shell(
+		`set -e; cd ${ROOT}/bound
+		${rewrite('mv')}; chmod 640 mv; printf new >new; mv new mv
+		${rewrite('open')}; printf new >new; mv new open
+		${rewrite('sed')}; sed -i 's/.*/new/' sed
+		${rewrite('rm')}; rm rm
+		mv moved d/moved; printf new >moved; printf 'old moved' >d/moved
+		${['apply', 'edit', 'restore'].map(rewrite).join('; ')}
+		mkdir -p /srv/bound; printf new >/srv/bound/apply`,
+	);
+	await h4.shell(`cd ${ROOT}/bound; ${rewrite('local')}; sed -i 's/.*/new/' local`);
+	await runHfsConfig(h2, 'apply', '/srv/bound', 'bound', '--yes');
+	const edit = await h1.hfs(['edit', 'bound/edit'], {env: {VISUAL: 'sed -i s/.*/new/'}});
+	t.is(edit.exitCode, 0, edit.stderr);
+	await runHfsConfig(h1, 'restore', 'bound/restore@-1', '--yes');
+
+	const checkOldContents = async (when: string): Promise<void> => {
+		for (const name of names)
+			t.deepEqual(await a4.call('read', `${inContainer}/${name}`), {value: `old ${name}`}, `${name} ${when}`);
+	};
+	await checkOldContents('after its replacement');
+	t.is(
+		await h4.shell(`cd ${ROOT}/bound; cat mv sed local apply edit moved open restore`),
+		`${'new'.repeat(7)}first`,
+	);
+	t.deepEqual(await a4.run('stat', `${inContainer}/mv`), {mode: '-rw-r-----', size: 6, nlink: 0});
+	t.is(await a4.run('getxattr', `${inContainer}/mv`, 'user.a'), 'b');
+	t.is(await h4.shell(`cp -a ${inContainer}/mv ${ROOT}/bound/copy; cat ${ROOT}/bound/copy`), 'old mv');
+	for (const write of ['overwrite', 'append', 'write'])
+		t.deepEqual(await a4.call(write, `${inContainer}/mv`, 'lost'), {errno: 'ESTALE'}, write);
+	await a2.run('append', 'd/moved', '!');
+	t.is(await a4.run('read', `${inContainer}/moved`), 'old moved!', 'a moved file is no copy');
+	await a2.run('write', 'd/moved', 'old moved');
+
+	await runHfsConfig(h4, 'remount');
+	t.is(await a4.run('pread', 'open', 0), 'old open');
+	t.deepEqual(await a4.run('fstat', 'open'), {mode: '-rw-r--r--', size: 8, nlink: 0});
+	await checkOldContents('after a remount');
+	t.deepEqual(
+		(await runDoctor(h4)).findings
+			.flatMap(({code, subject}) => (code === 'file-bind-mounted' ? [subject] : []))
+			.sort(),
+		names.map(name => `${ROOT}/bound/${name}`).sort(),
+	);
+});
+
+nativeTest(
+	NEEDS,
+	'reads of a continuously replaced name never fail, and return no replaced version',
+	async t => {
+		const {agents} = await setUp(t, 'hot', 'printf 0 >file; ln -s 0 link');
+		const [writer] = agents;
+		const versions = bySize({small: 20, full: 500});
+		const progress = {replaced: 0, isDone: false};
+		const replace = async (): Promise<void> => {
+			for (let version = 1; version <= versions; progress.replaced = version++) {
+				await writer.run('create', 'new', String(version));
+				await writer.run('rename', 'new', 'file');
+				await writer.run('symlink', String(version), 'new');
+				await writer.run('rename', 'new', 'link');
+			}
+		};
+		const problems: string[] = [];
+		const calls: Call[] = [
+			['read', 'file'],
+			['readlink', 'link'],
+			['stat', 'file'],
+			['lstat', 'link'],
+		];
+		const read = async (agent: Agent): Promise<void> => {
+			while (!progress.isDone)
+				for (const call of calls) {
+					const {replaced} = progress;
+					const answer = await agent.call(...call);
+					if (
+						'errno' in answer ||
+						(typeof answer.value === 'string' && !(Number.parseInt(answer.value, 10) >= replaced))
+					)
+						problems.push(`${call[0]} after version ${replaced}: ${JSON.stringify(answer)}`);
+				}
+		};
+		await Promise.all([replace().finally(() => (progress.isDone = true)), ...agents.slice(1).map(read)]);
+		t.deepEqual(problems, []);
+	},
+);
 
 nativeTest(
 	NEEDS,

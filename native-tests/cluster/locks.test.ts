@@ -4,6 +4,8 @@
 import {type ExecutionContext} from 'ava';
 import {type ClusterLocks} from '../../src/cluster/api/lock-holders.ts';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {Agent} from '../support/clients/agent.ts';
+import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
@@ -252,13 +254,22 @@ nativeTest(NEEDS, 'a partitioned node reports lost locks to the holder', async t
 	await waitForLostLockLog(cluster, h1);
 });
 
-nativeTest(NEEDS, 'locks survive a rolling restart of three servers', async t => {
+nativeTest(NEEDS, 'locks and open replaced files survive a rolling restart of three servers', async t => {
 	const cluster = await threeServers(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await using reader = new Agent(h2.namespaces.enter, ROOT);
+	await reader.run('create', 'replaced', 'old');
+	await reader.run('open', 'f', 'replaced', 'rw');
+	await closeHistoryGaps(h1);
+	await h1.run(['sed', '-i', 's/old/new/', `${ROOT}/replaced`]);
 	await checkRollingRestart(
 		t,
 		cluster,
 		bySize({small: [1, 2, 3], full: [1, 2, 3, 1]}).map(number => cluster.host(number)),
 	);
+	t.deepEqual(await reader.call('pread', 'f', 0), {value: 'old'});
+	t.deepEqual(await reader.call('fstat', 'f'), {value: {mode: '-rw-r--r--', size: 3, nlink: 0}});
+	t.deepEqual(await reader.call('pwrite', 'f', 0, 'lost'), {errno: 'ESTALE'});
 });
 
 nativeTest(NEEDS, 'a remount keeps the locks of the node', async t => {

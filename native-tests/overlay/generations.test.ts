@@ -140,7 +140,7 @@ test.serial('eight processes work concurrently in one directory', async t => {
 		await ok(
 			`for p in 1 2 3 4 5 6 7 8; do (
 				for i in $(seq 60); do echo $p.$i >$M/$p; mv $M/$p $M/x$p; cat $M/x$p >$M/y; test "$(cat $M/x$p)" = $p.$i || exit 1
-				ln -f $M/x$p $M/z$p; rm -f $M/x$p; done; touch $M/done$p ) & done; wait; test $(ls $M/done* | wc -l) = 8; rm $M/*`,
+				ln -f $M/x$p $M/z; rm -f $M/x$p; done; touch $M/done$p ) & done; wait; test $(ls $M/done* | wc -l) = 8; rm $M/*`,
 		);
 		t.is((await stats()).inFlightMutations, 0);
 	});

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import {createAdmin} from '../support/cluster/admin.ts';
 import {ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
+import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {nativeTest, LAB, soakTest} from '../support/requirements.ts';
@@ -21,9 +22,15 @@ const findText = async (host: Host, text: string): Promise<string> =>
 nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirrors', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	// A replaced file that is still bind-mounted is read from a copy, which must be in no file.
+	await closeHistoryGaps(h1);
+	await h3.shell(
+		`set -e; cd ${ROOT}/keys; echo TOPSECRET bound >leaked.pem; : >/run/bound; mount --bind leaked.pem /run/bound`,
+	);
 	await h2.shell(
 		`cd ${ROOT}/keys; yes TOPSECRET | head -500 >leaked.pem.new; mv leaked.pem.new leaked.pem; echo 1 >other; echo 2 >other`,
 	);
+	t.is(await h3.readFile('/run/bound'), 'TOPSECRET bound\n');
 	await h3.shell(`echo TOPSECRET >${ROOT}/keys/leaked.pem`);
 	for (const host of cluster.lab.hosts) await waitForMirrored(host, 'keys/leaked.pem', 'TOPSECRET');
 	await inBrick(h3, 'corrupt keys/leaked.pem');
@@ -36,16 +43,17 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 	t.like(await h1.hfs(['purge', 'keys/leaked.pem']), {exitCode: 2}, 'without confirmation');
 	t.like(await h1.hfs(['purge', 'keys/mistyped', '--yes']), {exitCode: 6});
 	t.like(JSON.parse(await runHfsConfig(h1, 'purge', 'keys/leaked.pem', '--dry-run', '--json')), {
-		history: [{path: 'keys/leaked.pem', versions: 1}],
+		history: [{path: 'keys/leaked.pem', versions: 2}],
 		present: ['keys/leaked.pem'],
 	});
 	t.regex(await findText(h1, 'OPSECRET'), /history.*\.data/);
 
 	t.regex(
 		await runDocumentSection(t, await createAdmin(h1), 'docs/guides/CHANGES.md', 'A leaked secret'),
-		/^Erased 3 versions/m,
+		/^Erased 4 versions/m,
 	);
 	for (const host of cluster.lab.hosts) t.is(await findText(host, 'OPSECRET'), '', host.name);
+	await h3.run(['umount', '/run/bound']);
 	t.deepEqual(await listQuarantined(h2, 'keys'), []);
 	t.is(await runHfsConfig(h2, 'show', 'keys/other@-1'), '1\n');
 	t.regex(

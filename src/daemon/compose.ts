@@ -156,6 +156,7 @@ export class Components {
 				? async request => store.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
 			onLinkedWrite: isCluster ? async file => repair.formerNames.checkWrite(file) : undefined,
+			findInode: isCluster ? async ino => store.inodeFinder.find(ino) : undefined,
 			history: {
 				fileLimitBytes: settings.history.fileLimitBytes,
 				record: recorded => store.history.record(recorded),

@@ -43,6 +43,7 @@ import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 import {withHold} from './stages/hold-changes.ts';
 import {withRecentFiles} from './stages/remember-files.ts';
+import {type FindInode, withStaleInodes} from './stages/stale-inodes.ts';
 
 /** Options of `createFilesystem`. */
 export interface FilesystemOptions {
@@ -55,6 +56,8 @@ export interface FilesystemOptions {
 	readonly connections: SharedArrayBuffer;
 	/** From `createReplayBuffer`. */
 	readonly replay: SharedArrayBuffer;
+	/** Undefined if there is no history, or if the backing filesystem reuses inode numbers. */
+	readonly findInode?: FindInode | undefined;
 	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
 	readonly invalidateAttributes: (nodeid: number) => void;
 	/** How long a mutation waits while the write gate is `switching`. */
@@ -99,6 +102,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withHandleLimits(next, handles),
 		// Delay path lookups while a transaction commits.
 		next => withBarriers(next, ctx, tables.leases.barriers),
+		// Keep moved and removed files readable for the clients that still refer to them.
+		next => withStaleInodes(next, ctx, tables.walks, options.findInode),
 		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.

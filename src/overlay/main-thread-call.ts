@@ -1,4 +1,5 @@
 /** Synchronous calls from a worker thread to the main thread, with the result in shared memory. */
+import {deserialize, serialize} from 'node:v8';
 import {Errno} from '../system/posix/errno.ts';
 
 /** Results are 0 or negative. */
@@ -24,4 +25,25 @@ export const sendResult = (buffer: SharedArrayBuffer, result: 0 | Errno): void =
 	const shared = new Int32Array(buffer);
 	Atomics.store(shared, 0, result);
 	Atomics.notify(shared, 0);
+};
+
+/** The memory of a `fetchFromMainThread`. */
+export interface ValueReply {
+	readonly result: SharedArrayBuffer;
+	readonly value: SharedArrayBuffer;
+}
+
+/**
+ * Like `callMainThread`, for a reply from `sendValue`.
+ * @returns The value; undefined after a timeout, or if it needs more than `maxBytes`.
+ */
+export const fetchFromMainThread = (maxBytes: number, send: (reply: ValueReply) => void): unknown => {
+	const value = new SharedArrayBuffer(maxBytes);
+	return callMainThread(result => send({result, value})) === 0 ? deserialize(Buffer.from(value)) : undefined;
+};
+
+/** Completes a `fetchFromMainThread`. */
+export const sendValue = (reply: ValueReply, value: unknown): void => {
+	const bytes = serialize(value);
+	sendResult(reply.result, bytes.copy(Buffer.from(reply.value)) === bytes.length ? 0 : Errno.EFBIG);
 };

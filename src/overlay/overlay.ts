@@ -9,13 +9,14 @@ import {HekafsError} from '../system/errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type RecordedChanges} from '../store/history/events.ts';
+import {type InodeFate} from '../store/history/find-inode.ts';
 import {type WritingHandles} from '../store/history/open-files.ts';
 import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
 import {type Errno} from '../system/posix/errno.ts';
 import {pollUntil} from '../system/util/wait.ts';
-import {sendResult} from './main-thread-call.ts';
+import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
@@ -58,6 +59,8 @@ export interface OverlayOptions {
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
 	/** Decides on a write to a file with several links, as `FormerNameRemover.checkWrite`. */
 	readonly onLinkedWrite?: ((path: Uint8Array) => Promise<0 | Errno>) | undefined;
+	/** Finds a moved or removed file, as `InodeFinder.find`. Without it, such a file is readable only while it is open. */
+	readonly findInode?: ((ino: bigint) => Promise<InodeFate | undefined>) | undefined;
 	/** Receives the changes of each request, as `History.record`. Omit to record no history. */
 	readonly history?: {readonly fileLimitBytes: number; readonly record: (recorded: RecordedChanges) => void};
 	/** Last journal counter of the previous run. Default 0. */
@@ -257,6 +260,7 @@ const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 		message.kind === 'lease' ||
 		message.kind === 'history' ||
 		message.kind === 'linked-write' ||
+		message.kind === 'find-inode' ||
 		message.kind === 'disconnected');
 
 interface OverlayParts {
@@ -560,6 +564,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		validation: options.validation !== undefined,
 		hasLeases: onLeaseRequest !== undefined,
 		checksLinkedWrites: options.onLinkedWrite !== undefined,
+		findsInodes: options.findInode !== undefined,
 		historyFileLimitBytes: options.history?.fileLimitBytes,
 	};
 	let delivered = 0;
@@ -583,6 +588,11 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 					options.history?.record(message.recorded);
 				} else if (message.kind === 'linked-write')
 					void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
+				else if (message.kind === 'find-inode')
+					void options
+						.findInode?.(message.ino)
+						.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
+						.then(fate => sendValue(message.reply, fate));
 				else
 					void onLeaseRequest?.(message.request).then(
 						result => message.result && sendResult(message.result, result),

@@ -6,7 +6,7 @@ import {Errno, isErrno} from '../system/posix/errno.ts';
 import {close, flush, O} from '../system/posix/files.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
-import {type Handle} from './tables/handle-layout.ts';
+import {DETACHED, type Handle} from './tables/handle-layout.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
 import {decodeLocks} from './locks/lock-ranges.ts';
@@ -197,11 +197,11 @@ export class HandleReopener {
 	 * Searches for a renamed file up to MAX_SEARCHES times, since a single search may time out. Without the limit, every
 	 * lock check on a removed file would search again.
 	 */
-	#openFile({fh, nodeid}: Handle, generation: number, flags: number): number {
+	#openFile({fh, nodeid, generation: from}: Handle, generation: number, flags: number): number {
 		if (this.#failedSearches.generation !== generation)
 			this.#failedSearches = {generation, searches: new Map()};
 		const searches = this.#failedSearches.searches.get(fh) ?? 0;
-		if (searches === MAX_SEARCHES) return this.#resolver.open(nodeid, generation, flags);
+		if (searches === MAX_SEARCHES || from === DETACHED) return this.#resolver.open(nodeid, generation, flags);
 		const fd = this.#resolver.openOrSearch(nodeid, generation, flags);
 		if (fd === ESTALE) this.#failedSearches.searches.set(fh, searches + 1);
 		return fd;

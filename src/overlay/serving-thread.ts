@@ -2,17 +2,20 @@
 import {parentPort, workerData} from 'node:worker_threads';
 import {ControlBlock} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
+import {type InodeFate} from '../store/history/find-inode.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../system/posix/files.ts';
 import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
-import {callMainThread} from './main-thread-call.ts';
+import {callMainThread, fetchFromMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 /** Rate limit for disconnect messages, since a request that waits for a new mount retries repeatedly. */
 const DISCONNECT_REPORT_INTERVAL_MS = 200;
+/** Room for the attributes of a file, besides its content. */
+const RECORD_MAX_BYTES = 1 << 17;
 
 const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly fuse: WorkerContext};
 const control = new ControlBlock(fuse.control);
@@ -20,6 +23,11 @@ const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
 const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
 const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
+const findInode = (ino: bigint): InodeFate | undefined =>
+	// Cast: overlay.ts sends the result of `OverlayOptions.findInode`.
+	fetchFromMainThread((user.historyFileLimitBytes ?? 0) + RECORD_MAX_BYTES, reply =>
+		post({kind: 'find-inode', ino, reply}),
+	) as InodeFate | undefined;
 let disconnectReportedMs = -Infinity;
 // Callers must not get the daemon's own supplementary groups.
 setThreadGroups([]);
@@ -37,6 +45,7 @@ serve(
 			: undefined,
 		connections: user.state.connections,
 		replay: user.state.echo,
+		findInode: user.findsInodes ? findInode : undefined,
 		invalidateAttributes,
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.hasReply(fuse.slot),

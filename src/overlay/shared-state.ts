@@ -12,6 +12,7 @@ import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
 import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
 import {createDirtyHandleBuffer, DirtyHandles} from './tables/dirty-handles.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
+import {createWalkBuffer} from './stages/stale-inodes.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
 import {HeldLocks} from './tables/held-locks.ts';
@@ -59,6 +60,7 @@ export interface OverlayBuffers {
 	readonly connections: SharedArrayBuffer;
 	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
+	readonly walks: SharedArrayBuffer;
 	readonly hold: SharedArrayBuffer;
 	readonly recent: SharedArrayBuffer;
 }
@@ -87,6 +89,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	staging: createStagingBuffer(),
 	connections: createConnectionBuffer(),
 	echo: createReplayBuffer(),
+	walks: createWalkBuffer(),
 	hold: createHoldBuffer(),
 	recent: createRecentBuffer(),
 });
@@ -110,6 +113,8 @@ export interface OverlayTables {
 	readonly scopes: InodeScopes;
 	readonly patterns: ValidatorPatterns;
 	readonly staging: StagingTable;
+	/** See `createWalkBuffer`. */
+	readonly walks: Int32Array;
 	readonly hold: ChangeHold;
 	readonly recent: RecentFiles;
 }
@@ -136,6 +141,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		scopes: new InodeScopes(state.scopes, inodes),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
+		walks: new Int32Array(state.walks),
 		hold: new ChangeHold(state.hold),
 		recent: new RecentFiles(state.recent),
 	};

@@ -2,6 +2,7 @@
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
+import {type ValueReply} from './main-thread-call.ts';
 import {type OverlayBuffers} from './shared-state.ts';
 
 /** The `workerData` that overlay.ts passes to each worker thread. */
@@ -15,6 +16,8 @@ export interface OverlayWorkerData {
 	readonly hasLeases: boolean;
 	/** Whether the main thread checks writes to files with several links. */
 	readonly checksLinkedWrites: boolean;
+	/** Whether the main thread searches the history for moved and removed files. */
+	readonly findsInodes: boolean;
 	/** As in `HistoryLimits`. Undefined if the main thread records no history. */
 	readonly historyFileLimitBytes: number | undefined;
 }
@@ -27,6 +30,8 @@ export type WorkerMessage =
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
 	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
+	/** A client refers to a file that has lost its name. The worker waits for `sendValue`. */
+	| {readonly kind: 'find-inode'; readonly ino: bigint; readonly reply: ValueReply}
 	| {readonly kind: 'history'; readonly recorded: RecordedChanges}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

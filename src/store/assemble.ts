@@ -3,6 +3,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
+import {InodeFinder} from './history/find-inode.ts';
 import {type WritingHandles} from './history/open-files.ts';
 import {type JournalOverlay} from './journal/ports.ts';
 import {Leases, type LeasesOptions} from './lease/leases.ts';
@@ -60,6 +61,7 @@ export class Store {
 	readonly counter: JournalCounter;
 	readonly journal: Journal;
 	readonly history: History;
+	readonly inodeFinder: InodeFinder;
 	readonly quiescer: Quiescer;
 	readonly snapshots: Snapshots;
 	readonly barriers: BarrierWatcher;
@@ -82,6 +84,7 @@ export class Store {
 		const listPeers = (): NodeUuid[] =>
 			options.discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid]));
 		this.history = this.#createHistory();
+		this.inodeFinder = new InodeFinder(this.history);
 		this.journal = new Journal({
 			node,
 			counter: this.counter,

@@ -124,7 +124,8 @@ const runMainLoop = (fd: number): void => {
 	const nextDelayMs = (): number => {
 		if (deferred.handles.length > 0 && root.generation === generation) return DEFER_OPEN_MS;
 		if (!areLocksKnown || (currentSinceMs !== undefined && !(locksMoved && grantsLocks))) return RETRY_MS;
-		return held.mayHaveLocks ? LOCKS_EVERY_MS : Infinity;
+		if (held.mayHaveLocks) return LOCKS_EVERY_MS;
+		return handles.hasRetired ? SWEEP_EVERY_MS : Infinity;
 	};
 	for (
 		let requestCount = root.requests;
@@ -139,6 +140,7 @@ const runMainLoop = (fd: number): void => {
 		root.completeRefresh();
 		openDeferredHandles();
 		maintainLocks();
+		if (handles.hasRetired) closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
 	}
 };
 

@@ -68,7 +68,7 @@ export interface HandleRecord extends Handle {
 		readonly via: number;
 		readonly ranges: ReadonlyArray<readonly [type: number, pid: number, start: string, end: string]>;
 	} | null;
-	/** Content of a `text` handle, in base64. */
+	/** Payload of a `text` or `copy` handle, in base64. */
 	readonly text: string | null;
 }
 
@@ -112,7 +112,7 @@ export const saveHandles = (buffers: HandleBuffers): readonly HandleRecord[] => 
 				handle.kind === 'lock'
 					? {via, ranges: ranges.map(({type, pid, start, end}) => [type, pid, String(start), String(end)])}
 					: null,
-			text: handle.kind === 'text' ? bytes.toString('base64') : null,
+			text: handle.kind === 'text' || handle.kind === 'copy' ? bytes.toString('base64') : null,
 		});
 	}
 	return records;

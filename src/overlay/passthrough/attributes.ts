@@ -247,10 +247,22 @@ export const filterXattrNames = (list: Buffer): number => {
 	return length;
 };
 
+const nameList = Buffer.alloc(XATTR_SIZE_MAX);
+
+/** Lists the supported attributes of a descriptor's file. Returns as `FilesystemOps.listxattr`. */
+export const listSupportedXattrs = (fd: number, into: Buffer): number => {
+	const result = listxattr(procFdPath(fd), nameList);
+	if (result <= 0) return result;
+	const size = filterXattrNames(nameList.subarray(0, result));
+	if (into.length === 0) return size;
+	if (size > into.length) return ERANGE;
+	nameList.copy(into, 0, 0, size);
+	return size;
+};
+
 /** Creates the handlers for extended attributes. */
 export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 	const {guard, resolver, root} = ctx;
-	const list = Buffer.alloc(XATTR_SIZE_MAX);
 	const syncAfter = (fd: number, result: number): 0 | Errno =>
 		isErrno(result) ? result : syncToDisk(root, fd);
 
@@ -295,17 +307,8 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 			);
 		},
 
-		listxattr(_caller, nodeid, into) {
-			const result = guard.read(generation =>
-				resolver.withFile(nodeid, generation, fd => listxattr(procFdPath(fd), list)),
-			);
-			if (result <= 0) return result;
-			const size = filterXattrNames(list.subarray(0, result));
-			if (into.length === 0) return size;
-			if (size > into.length) return ERANGE;
-			list.copy(into, 0, 0, size);
-			return size;
-		},
+		listxattr: (_caller, nodeid, into) =>
+			guard.read(generation => resolver.withFile(nodeid, generation, fd => listSupportedXattrs(fd, into))),
 
 		removexattr(_caller, nodeid, name) {
 			if (!isSupported(name)) return EOPNOTSUPP;

@@ -2,13 +2,7 @@
  * Serves lookups, reads and listings from the mirror: under a lease, and without quorum. Mutations never get here,
  * because they go to the mount or the guard refuses them.
  */
-import {
-	type AttrReply,
-	type DirSink,
-	type FilesystemOps,
-	type LockRequest,
-	type OpenReply,
-} from '../../fuse/filesystem.ts';
+import {type DirSink, type FilesystemOps, type LockRequest, type OpenReply} from '../../fuse/filesystem.ts';
 import {type MirrorFile, type MirrorReader} from '../../store/mirror/reader.ts';
 import {type FileRecord, getIno, getSize} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
@@ -61,10 +55,6 @@ export type MirrorOperations = Pick<
 	hasTopDirectory(name: Buffer): boolean;
 	/** Returns the generation from which an open directory is being listed. */
 	getListingSource(fh: number): number | undefined;
-	/** For a file that is gone: its attributes when a handle without a descriptor opened it, if there is such a handle. */
-	statSnapshot(nodeid: number): AttrReply | undefined;
-	/** For a file that is gone: reads the content that the handle has preserved, if any. */
-	readSnapshot(fh: number, offset: bigint, into: Buffer): number | undefined;
 };
 
 /** An entry of the mirror. */
@@ -191,6 +181,26 @@ class MirrorLocator {
 	}
 }
 
+/** Copies a value unless `into` is empty, as getxattr(2) does. Returns its size, or -ERANGE. */
+const copyXattrReply = (value: Buffer, into: Buffer): number => {
+	if (into.length > 0 && value.length > into.length) return ERANGE;
+	value.copy(into);
+	return value.length;
+};
+
+/** Answers GETXATTR from a record. */
+export const getRecordedXattr = ({xattrs}: FileRecord, name: Buffer, into: Buffer): number => {
+	if (xattrs === undefined) return EIO;
+	const found = xattrs.find(xattr => xattr.name.equals(name));
+	return found === undefined ? ENODATA : copyXattrReply(found.value, into);
+};
+
+/** Answers LISTXATTR from a record. */
+export const listRecordedXattrs = ({xattrs}: FileRecord, into: Buffer): number =>
+	xattrs === undefined
+		? EIO
+		: copyXattrReply(Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)])), into);
+
 /** Creates the read-only handlers that are backed by the mirror. */
 export const mirrorOperations = (
 	ctx: ThreadContext,
@@ -253,7 +263,7 @@ export const mirrorOperations = (
 			? Errno.EFBIG
 			: withFile(found, file => {
 					const content = view.readAll(file);
-					return isErrno(content) ? content : {revision, statx: file.statx, content};
+					return isErrno(content) ? content : {revision, content};
 				});
 
 	/** Only the servers can tell a lock holder whether its lock was lost. */
@@ -310,16 +320,6 @@ export const mirrorOperations = (
 
 		getattr: (_caller, nodeid, fh) => (needsServers(fh) ? ESTALE : withInode(nodeid, () => ctx.attrReply())),
 
-		statSnapshot(nodeid) {
-			const snapshot = handles
-				.findDeferred(nodeid)
-				.map(fh => withHandle(fh, () => loadSnapshot(handles, fh)))
-				.find(each => each !== undefined);
-			if (snapshot === undefined) return undefined;
-			ctx.statx.fill(0).set(snapshot.statx);
-			return {statx: ctx.statx, attrTimeoutMs: 0};
-		},
-
 		readlink: (_caller, nodeid, into) => readContent(nodeid, S_IFLNK, 0n, into),
 
 		statfs() {
@@ -342,7 +342,7 @@ export const mirrorOperations = (
 			return withInode(nodeid, found => {
 				// Content that is not the mirror's must not count as current under a later lease.
 				const snapshot = found.content
-					? {revision: (revision - 1) | 0, statx: found.record.statx, content: found.content}
+					? {revision: (revision - 1) | 0, content: found.content}
 					: takeSnapshot(found, revision);
 				if (isErrno(snapshot) && !locator.isOffline) return snapshot;
 				const reply = openHandle(nodeid, 'file', flags);
@@ -364,12 +364,6 @@ export const mirrorOperations = (
 			return snapshot?.revision === dirtyQueue.revision
 				? readSnapshot(snapshot, offset, into)
 				: readContent(nodeid, S_IFREG, offset, into);
-		},
-
-		readSnapshot(fh, offset, into) {
-			// A handle with a descriptor may have seen later content.
-			const snapshot = withHandle(fh, ({fd}) => (fd < 0 ? loadSnapshot(handles, fh) : undefined));
-			return snapshot && readSnapshot(snapshot, offset, into);
 		},
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
@@ -407,23 +401,8 @@ export const mirrorOperations = (
 		getListingSource: fh => withHandle(fh, () => names.getGeneration(fh)),
 
 		getxattr: (_caller, nodeid, name, into) =>
-			withInode(nodeid, ({record: {xattrs}}) => {
-				if (xattrs === undefined) return EIO;
-				const found = xattrs.find(xattr => xattr.name.equals(name));
-				if (found === undefined) return ENODATA;
-				if (into.length > 0 && found.value.length > into.length) return ERANGE;
-				found.value.copy(into);
-				return found.value.length;
-			}),
-
-		listxattr: (_caller, nodeid, into) =>
-			withInode(nodeid, ({record: {xattrs}}) => {
-				if (xattrs === undefined) return EIO;
-				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
-				if (into.length > 0 && all.length > into.length) return ERANGE;
-				all.copy(into);
-				return all.length;
-			}),
+			withInode(nodeid, ({record}) => getRecordedXattr(record, name, into)),
+		listxattr: (_caller, nodeid, into) => withInode(nodeid, ({record}) => listRecordedXattrs(record, into)),
 
 		getlk: () => ENOLCK,
 

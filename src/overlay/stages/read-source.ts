@@ -75,7 +75,6 @@ export const withReadSource = (
 	};
 
 	const getattr = byLease(mount.getattr, mirror.getattr);
-	const read = byLease(mount.read, mirror.read);
 	const openForReading = byLease(mount.open, mirror.open);
 	const startListing = byLease(mount.readdir, mirror.readdir);
 	const continueListing = byQuorum(mount.readdir, mirror.readdir);
@@ -84,20 +83,13 @@ export const withReadSource = (
 		lookup: byLease(mount.lookup, mirror.lookup, (_caller, parent, name) =>
 			parent === ROOT_NODEID && mirror.hasTopDirectory(name) ? name : undefined,
 		),
-		getattr(caller, nodeid, fh) {
-			// The root's attributes always come from memory (invariant P5).
-			if (nodeid === ROOT_NODEID) return mount.getattr(caller, nodeid, fh);
-			const result = getattr(caller, nodeid, fh);
-			return result === Errno.ESTALE ? (mirror.statSnapshot(nodeid) ?? result) : result;
-		},
+		// The root's attributes always come from memory (invariant P5).
+		getattr: (caller, nodeid, fh) => (nodeid === ROOT_NODEID ? mount.getattr : getattr)(caller, nodeid, fh),
 		readlink: byLease(mount.readlink, mirror.readlink),
 		statfs: byQuorum(mount.statfs, mirror.statfs),
 		open: (caller, nodeid, flags, kill) =>
 			(opensForWriting(flags) ? mount.open : openForReading)(caller, nodeid, flags, kill),
-		read(caller, nodeid, fh, offset, flags, into) {
-			const result = read(caller, nodeid, fh, offset, flags, into);
-			return result === Errno.ESTALE ? (mirror.readSnapshot(fh, offset, into) ?? result) : result;
-		},
+		read: byLease(mount.read, mirror.read),
 		lseek: byQuorum(mount.lseek, mirror.lseek),
 		// Always goes to the mount, to release locks. Earlier writes have already reached the servers or failed.
 		flush(...args) {

@@ -1,34 +1,23 @@
-/**
- * Keeps the content of a file that was opened from the mirror with its handle. Such a handle has no descriptor at
- * first, so nothing else would preserve the content if another node replaced the file at that moment.
- */
-import {STATX} from '../../system/posix/statx.ts';
+/** Keeps the content of a file that was opened from the mirror with its handle, so that its reads need no system call. */
 import {type HandleTable} from '../tables/handle-table.ts';
 
 /** Larger files are opened on the servers while those are reachable. */
 export const SNAPSHOT_MAX_BYTES = 128 * 1024 - 256;
 
-// The payload of the handle: the mirror's revision, the used part of a `struct statx`, and the content.
-const STATX_AT = 4;
-const CONTENT_AT = STATX_AT + STATX.mntId;
+// The payload of the handle: the mirror's revision, and the content.
+const CONTENT_AT = 4;
 
 /** A file as it was when it was opened. */
 export interface Snapshot {
 	/** `DirtyQueue.revision` before the file was read. */
 	readonly revision: number;
-	readonly statx: Buffer;
 	readonly content: Buffer;
 }
 
 /** Stores a snapshot with a handle that the kernel does not know yet. Returns false if there is no memory for it. */
-export const saveSnapshot = (
-	handles: HandleTable,
-	fh: number,
-	{revision, statx, content}: Snapshot,
-): boolean => {
+export const saveSnapshot = (handles: HandleTable, fh: number, {revision, content}: Snapshot): boolean => {
 	const payload = Buffer.allocUnsafe(CONTENT_AT + content.length);
 	payload.writeInt32LE(revision);
-	statx.copy(payload, STATX_AT, 0, CONTENT_AT - STATX_AT);
 	content.copy(payload, CONTENT_AT);
 	return handles.setPayload(fh, payload);
 };
@@ -37,11 +26,7 @@ export const saveSnapshot = (
 export const loadSnapshot = (handles: HandleTable, fh: number): Snapshot | undefined => {
 	const payload = handles.getPayload(fh);
 	if (payload.length === 0) return undefined;
-	return {
-		revision: payload.readInt32LE(),
-		statx: payload.subarray(STATX_AT, CONTENT_AT),
-		content: payload.subarray(CONTENT_AT),
-	};
+	return {revision: payload.readInt32LE(), content: payload.subarray(CONTENT_AT)};
 };
 
 /** Copies content from an offset, as pread(2) does. Returns the number of bytes. */

@@ -7,8 +7,10 @@ export const HANDLE_KINDS = {
 	text: 3,
 	/** The descriptor that holds the POSIX locks of one owner on one file. */
 	lock: 4,
-	/** A handle's previous descriptor, from an older generation. */
+	/** A descriptor that no client owns, and that is closed after some seconds. Most are from an older generation. */
 	retired: 5,
+	/** The last state of a removed file: its content in a memfd, and its record as the payload. */
+	copy: 6,
 } as const;
 export type HandleKind = keyof typeof HANDLE_KINDS;
 const KIND_NAMES = [
@@ -18,6 +20,7 @@ const KIND_NAMES = [
 	'text',
 	'lock',
 	'retired',
+	'copy',
 ] as const satisfies readonly HandleKind[];
 
 /** Size of a handle in 32-bit words. The constants below are the word offsets of its fields. */
@@ -69,6 +72,12 @@ export const HAS_LOCKS = 5;
 
 /** Initial sequence number of each slot. It varies because the kernel may still send handles of an earlier process. */
 const FIRST_SEQUENCE = 6;
+
+/** The number of retired handles. */
+export const RETIRED_COUNT = 7;
+
+/** The generation of a handle that has no file on any mount. */
+export const DETACHED = 0;
 
 export const SLOT_BITS = 16;
 export const SLOT_MASK = (1 << SLOT_BITS) - 1;

@@ -13,6 +13,7 @@ import {
 	HANDLE_KINDS,
 	HAS_DEFERRED_OPENS,
 	type HandleBuffers,
+	type HandleKind,
 	hasOwner,
 	KIND,
 	LENGTH,
@@ -23,6 +24,7 @@ import {
 	findOpenHandles,
 	PINS,
 	readHandle,
+	RETIRED_COUNT,
 	SEQUENCE,
 	SLOT_BITS,
 	SLOT_MASK,
@@ -92,21 +94,22 @@ export class HandleTable {
 	/** Returns all file and directory handles without a descriptor, or none unless `markDeferred` was called since. */
 	takeDeferred(): number[] {
 		if (Atomics.exchange(this.#shared, HAS_DEFERRED_OPENS, 0) === 0) return [];
-		return this.#lock.run(() => this.#filterDeferred(this.#slots()));
-	}
-
-	/** Returns the handles of a file that have no descriptor. */
-	findDeferred(nodeid: number): number[] {
+		const shared = this.#shared;
 		return this.#lock.run(() =>
-			this.#filterDeferred(findOpenHandles(this.#shared, this.#buckets, nodeid, 'file')),
+			this.#slots()
+				.filter(at => shared[at + STATE] === STATE_OPEN && shared[at + DESCRIPTOR]! < 0)
+				.map(at => readHandle(shared, at).fh),
 		);
 	}
 
-	#filterDeferred(slots: readonly number[]): number[] {
-		const shared = this.#shared;
-		return slots
-			.filter(at => shared[at + STATE] === STATE_OPEN && shared[at + DESCRIPTOR]! < 0)
-			.map(at => readHandle(shared, at).fh);
+	/** Whether a client has the file open. */
+	isOpen(nodeid: number): boolean {
+		return this.#lock.run(() => findOpenHandles(this.#shared, this.#buckets, nodeid, 'file').length > 0);
+	}
+
+	/** Whether there are handles for `takeRetired`, in any generation. */
+	get hasRetired(): boolean {
+		return Atomics.load(this.#shared, RETIRED_COUNT) > 0;
 	}
 
 	/** Whether only the slots reserved for root remain. Without a reserve, users could lock root out. */
@@ -128,6 +131,16 @@ export class HandleTable {
 	 */
 	open(handle: NewHandle): number {
 		return this.#lock.run(() => this.#open(handle, 0, 0));
+	}
+
+	/** Like `open`, with a payload. Also returns 0 if the slab is full. */
+	openWith(handle: NewHandle, bytes: Uint8Array): number {
+		return this.#lock.run(() => this.#openWith(handle, bytes));
+	}
+
+	/** Like `open`, for a descriptor that `takeRetired` will return. Returns false if the table is full. */
+	openRetired(handle: Omit<NewHandle, 'kind'>): boolean {
+		return this.#lock.run(() => this.#open({...handle, kind: 'retired'}, 0, steadyMs()) !== 0);
 	}
 
 	/**
@@ -269,9 +282,16 @@ export class HandleTable {
 		return this.#lock.run(() => this.#pin(this.#findLockHandle(nodeid, owner)));
 	}
 
+	/** Pins all handles of one kind that the inode has, the newest first. */
+	pinAll(nodeid: number, kind: HandleKind): Handle[] {
+		return this.#lock.run(() =>
+			findOpenHandles(this.#shared, this.#buckets, nodeid, kind).map(at => this.#pin(at)!),
+		);
+	}
+
 	/** Pins all handles that hold POSIX locks on the inode. */
 	pinLockHandles(nodeid: number): Handle[] {
-		return this.#lock.run(() => this.#findLockHandles(nodeid).map(at => this.#pin(at)!));
+		return this.pinAll(nodeid, 'lock');
 	}
 
 	/**
@@ -322,12 +342,10 @@ export class HandleTable {
 		return same && this.#shared[at + STATE] === STATE_OPEN ? at : 0;
 	}
 
-	#findLockHandles(nodeid: number): number[] {
-		return findOpenHandles(this.#shared, this.#buckets, nodeid, 'lock');
-	}
-
 	#findLockHandle(nodeid: number, owner: bigint): number | undefined {
-		return this.#findLockHandles(nodeid).find(at => hasOwner(this.#shared, at, owner));
+		return findOpenHandles(this.#shared, this.#buckets, nodeid, 'lock').find(at =>
+			hasOwner(this.#shared, at, owner),
+		);
 	}
 
 	#pin(at = 0): Handle | undefined {
@@ -356,6 +374,7 @@ export class HandleTable {
 		shared[at + NEXT] = shared[bucket]!;
 		shared[bucket] = slot;
 		Atomics.add(shared, USED, 1);
+		if (handle.kind === 'retired') Atomics.add(shared, RETIRED_COUNT, 1);
 		return (shared[at + SEQUENCE]! << SLOT_BITS) | slot;
 	}
 
@@ -371,6 +390,7 @@ export class HandleTable {
 		shared[at + NEXT] = shared[FREE_HEAD]!;
 		shared[FREE_HEAD] = slot;
 		Atomics.sub(shared, USED, 1);
+		if (shared[at + KIND] === HANDLE_KINDS.retired) Atomics.sub(shared, RETIRED_COUNT, 1);
 		return shared[at + DESCRIPTOR]!;
 	}
 }

@@ -224,6 +224,11 @@ export class InodeTable {
 		});
 	}
 
+	/** Whether the node ID refers to any file. */
+	isUsed(nodeid: number): boolean {
+		return (this.#shared[nodeid * WORDS + FLAGS]! & FLAG_USED) !== 0;
+	}
+
 	/** Whether the node ID still refers to the given file. */
 	isSameFile(nodeid: number, identity: FileIdentity): boolean {
 		const at = nodeid * WORDS;

@@ -427,6 +427,7 @@ export class History {
 		return {
 			list: files.list,
 			entries: files.entries,
+			entryAt: files.entryAt,
 			stat: files.stat,
 			listCached: files.listCached,
 			read: files.read,

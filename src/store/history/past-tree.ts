@@ -83,6 +83,10 @@ const findObstacle = (version: InodeVersion | undefined): InexactCause | undefin
 	return hasType(version, S_IFDIR) ? undefined : 'special';
 };
 
+/** Lists the gaps because of which the state at a time is not certain. */
+export const listGapsAt = (timelines: Timelines, timeMs: number): HistoryGap[] =>
+	timelines.gaps.filter(gap => gap.fromMs < timeMs && timeMs <= findGapEnd(timelines, gap));
+
 /** Returns the inode that a path has now, according to the history. */
 export const findCurrentInode = ({names}: Timelines, path: BytePath): InodeId | undefined =>
 	splitNames(path).reduce<InodeId | undefined>(
@@ -193,8 +197,7 @@ class PastTreeBuilder {
 export const buildPastTree = (timelines: Timelines, path: BytePath, timeMs: number): PastTree => {
 	const builder = new PastTreeBuilder(timelines, timeMs);
 	builder.addInode('', ROOT_INODE, splitNames(path));
-	const gaps = timelines.gaps.filter(gap => gap.fromMs < timeMs && timeMs <= findGapEnd(timelines, gap));
-	return {entries: builder.entries, inexact: builder.inexact, gaps};
+	return {entries: builder.entries, inexact: builder.inexact, gaps: listGapsAt(timelines, timeMs)};
 };
 
 /** Lists the files at or below a path that also had a name elsewhere. `timeMs` is as for `buildPastTree`. */

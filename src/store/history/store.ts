@@ -23,6 +23,7 @@ export type HistoryFiles = Pick<
 	BackingCalls,
 	| 'append'
 	| 'entries'
+	| 'entryAt'
 	| 'stat'
 	| 'list'
 	| 'listCached'

@@ -1,5 +1,6 @@
 /** Reads from the mirror never go back in time, and a file opened from it keeps its content. */
 import * as fs from 'node:fs';
+import {dirname} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
@@ -11,6 +12,8 @@ import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {statAt, statDescriptor} from '../../../src/overlay/inode-resolver.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {type InodeFate} from '../../../src/store/history/find-inode.ts';
+import {encodeFileRecord, getIno, normalizeStatx} from '../../../src/store/mirror/record.ts';
 import {SNAPSHOT_MAX_BYTES} from '../../../src/overlay/stages/snapshots.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
@@ -46,7 +49,10 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	// Each request makes its own check, so that no result depends on the time.
 	leases.getLease = () => undefined;
 	const noop = (): undefined => undefined;
+	/** Stands for the history. */
+	const fates = new Map<bigint, InodeFate>();
 	const ops = createFilesystem({
+		findInode: ino => fates.get(ino),
 		tables,
 		checkLinkedWrite: undefined,
 		history: undefined,
@@ -67,6 +73,21 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 		ops,
 		leases,
 		recent: tables.recent,
+		/** Replaces a file as another node would, whose history records the last state. */
+		replace: (name: string, text: string): void => {
+			const last = Buffer.alloc(STATX_SIZE);
+			statAt(fd, cstring(name), last);
+			const record = encodeFileRecord({statx: normalizeStatx(last), crc: 0, xattrs: []});
+			fates.set(getIno(last), {record, content: fs.readFileSync(mirror.at(name))});
+			mirror.write('temporary', text);
+			fs.renameSync(mirror.at('temporary'), mirror.at(name));
+		},
+		/** Moves a file to another directory as another node would. */
+		move: (name: string, path: string): void => {
+			fates.set(fs.statSync(mirror.at(name), {bigint: true}).ino, {path: assumeBytePath(path)});
+			fs.mkdirSync(dirname(mirror.at(path)));
+			fs.renameSync(mirror.at(name), mirror.at(path));
+		},
 		loseQuorum: (): void => {
 			root.attach(mirrorGeneration(1), statx, false);
 			gate.set({...VIEW, state: 'refusing'});
@@ -182,23 +203,45 @@ test('without quorum, does not serve a file that the mirror has only under its t
 	t.is(ops.open(CALLER, nodeid, O.RDONLY, false), Errno.EROFS);
 });
 
-test('a file opened from the mirror shows later writes, and keeps its content if it is replaced', async t => {
-	const {mirror, ops, leases, prove, announceOtherNode, update} = await setUp(t, {log: 'one', conf: 'old'});
+test('a file opened from the mirror shows all later writes, even if it is then replaced or moved', async t => {
+	const files = {log: 'one', conf: 'one', moved: 'one'};
+	const {mirror, ops, leases, prove, announceOtherNode, update, replace, move} = await setUp(t, files);
 	prove();
-	const handles = [open(ops, 'log'), open(ops, 'conf')];
+	// No root thread runs, so these handles get no descriptor, as on an overloaded node.
+	const handles = Object.keys(files).map(name => open(ops, name));
 	const read = (): string[] => handles.map(each => each());
-	t.deepEqual(read(), ['one', 'old']);
+	t.deepEqual(read(), ['one', 'one', 'one']);
 	t.is(leases.getReadCount('lease') + leases.getReadCount('uncached'), 0);
 	announceOtherNode();
-	fs.appendFileSync(mirror.at('log'), ' two');
-	mirror.write('temporary', 'newer');
-	fs.renameSync(mirror.at('temporary'), mirror.at('conf'));
-	t.deepEqual(read(), ['one two', 'old'], 'from the servers');
+	for (const name of Object.keys(files)) fs.appendFileSync(mirror.at(name), ' two');
+	replace('conf', 'newer');
+	move('moved', 'other/moved');
+	t.deepEqual(read(), ['one two', 'one two', 'one two'], 'from the servers');
 	fs.rmdirSync(mirror.at(`${WRITERS}/other`));
 	await update();
 	prove();
-	t.deepEqual(read(), ['one two', 'old'], 'from the mirror');
+	t.deepEqual(read(), ['one two', 'one two', 'one two'], 'from the mirror');
 	t.is(open(ops, 'conf')(), 'newer');
+});
+
+test('a path walk that loses its file twice gets the second one, which cannot be written', async t => {
+	const {mirror, ops} = await setUp(t, {conf: 'first'});
+	const walk = (next: string): number => {
+		// Cast: the file exists.
+		const {nodeid} = ops.lookup(CALLER, ROOT_NODEID, cstring('conf')) as Entry;
+		fs.appendFileSync(mirror.at('conf'), '!');
+		mirror.write('temporary', next);
+		fs.renameSync(mirror.at('temporary'), mirror.at('conf'));
+		return nodeid;
+	};
+	t.is(ops.getattr(CALLER, walk('second'), undefined), Errno.ESTALE, 'the kernel repeats the walk');
+	const nodeid = walk('third');
+	t.false(isErrno(ops.getattr(CALLER, nodeid, undefined)));
+	t.is(ops.open(CALLER, nodeid, O.WRONLY, false), Errno.ESTALE);
+	const into = Buffer.alloc(16);
+	// Cast: a failure shows in the read.
+	const {fh} = ops.open(CALLER, nodeid, O.RDONLY, false) as OpenReply;
+	t.is(into.toString('latin1', 0, ops.read(CALLER, nodeid, fh, 0n, 0, into)), 'second!');
 });
 
 test('opens a file on the servers if it is too large for a snapshot', async t => {

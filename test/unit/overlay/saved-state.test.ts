@@ -73,6 +73,7 @@ test('restores handles with their numbers, descriptors, locks and texts', t => {
 	const late = open(72, 'file', -1);
 	const directory = open(73, 'directory');
 	const text = handles.openText(5, 0, named('content'));
+	const copy = handles.openWith({kind: 'copy', nodeid: 74, fd, generation: 0, flags: 0}, named('record'));
 	const ranges = [{type: F.WRLCK, start: 5n, end: 0x7fff_ffff_ffff_ffffn, pid: 9}];
 	const owner = 0xffff_ffff_0000_0001n;
 	const lock = handles.openLock(
@@ -91,13 +92,14 @@ test('restores handles with their numbers, descriptors, locks and texts', t => {
 
 	const {state, tables} = handOver(before);
 	const after = tables.handles;
-	t.is(after.used, 5);
+	t.is(after.used, 6);
 	t.like(listLocks(state, [], () => null)[0], {kind: 'flock', pids: [41, 42], uid: 1000});
 	t.like(after.pin(file), {fh: file, kind: 'file', nodeid: 71, fd, generation: 3, flags: 2, flock: LOCK.EX});
 	t.deepEqual([tables.held.lockEpoch(file), tables.held.lockedBy(file)], [4, 77]);
 	t.like(after.pin(directory), {kind: 'directory', nodeid: 73});
-	t.deepEqual(after.findDeferred(72), [late]);
 	t.deepEqual(after.takeDeferred(), [late]);
+	t.like(after.pinAll(74, 'copy')[0], {fh: copy, fd});
+	t.is(after.getPayload(copy).toString(), 'record');
 	t.true(tables.held.mayHaveLocks);
 	const into = Buffer.alloc(20);
 	t.is(into.toString('latin1', 0, after.readText(text, 3, into)), 'tent');
