@@ -29,6 +29,7 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 				const waiter = await start('flock', [`${mnt}/f`, 'true']).result;
 				t.regex(waiter.stderr, /timed out/);
 				t.true(waiter.ms > 1400 && waiter.ms < 6000 + 10 * baseline.ms, `a lock: ${waiter.ms} ms`);
+				await ok('test -e $M/.hekafs/healthy');
 				holder.child.kill('SIGKILL');
 				await holder.result;
 				const writer = start('python3', ['-c', DELAYED_WRITER, `${mnt}/f`, inner.back]);
@@ -39,6 +40,10 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 					const read = await start('stat', [`${mnt}/d/missing`]).result;
 					t.regex(read.stderr, /timed out/);
 					t.true(read.ms > 700 && read.ms < 3500 + 10 * baseline.ms, `a read: ${read.ms} ms`);
+					t.regex(
+						await ok('test ! -e $M/.hekafs/healthy && cat $M/.hekafs/reason'),
+						/^calls-failing\t.* ETIMEDOUT: /,
+					);
 					writeFileSync(`${inner.back}/go`, '');
 					const [error, seconds] = (await writer.result).stdout.trim().split(' ');
 					t.is(error, 'ETIMEDOUT');

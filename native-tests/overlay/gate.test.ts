@@ -63,6 +63,9 @@ test.serial(
 			t.true(Number(median) <= 50, await tried);
 			t.true(Number(longest) <= 1500, `${longest} ms; waiting for the gate would take 2 s`);
 			t.is(await ok('cat $M/f; ls $M | grep -c "^[fd]$"'), 'x\n2');
+			// The gate's own reasons have explained these failures.
+			await send({do: 'open'});
+			await ok('test -e $M/.hekafs/healthy');
 		});
 	},
 );
@@ -104,12 +107,17 @@ test.serial('mutations wait while the gate is switching, and reads do not', asyn
 test.serial('a mutation waits for a switching gate no longer than the write wait', async t => {
 	await withOverlay(
 		t,
-		async ({send, sh}) => {
+		async ({send, ok, sh}) => {
 			await send({do: 'switch'});
 			const late = await sh('echo x >$M/late');
 			t.regex(late.stderr, /Read-only file system/);
 			// Well before the request deadline of 10 s.
 			t.true(late.ms > 1000 && late.ms < 9000, String(late.ms));
+			await send({do: 'open'});
+			t.regex(
+				await ok('test ! -e $M/.hekafs/healthy && cat $M/.hekafs/degraded'),
+				/^calls-failing\t.* EROFS: /,
+			);
 		},
 		{writeWaitMs: 1500},
 	);

@@ -25,13 +25,14 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/cli/plugins/': 'daemon/hooks daemon/validators',
 	'src/cli/maintain/': 'commands/guides repair/scrub repair/split-brain cluster/markers',
 	'src/cli/servers/': `${CHANGES_OF_SET} commands/guides membership/back-to-back recovery/operator recovery/recover.`,
-	'src/cluster/': 'security/ cluster/status-page cluster/locks daemon/metrics membership/odd-members',
+	'src/cluster/':
+		'security/ cluster/frozen-node cluster/status-page cluster/locks daemon/metrics membership/odd-members',
 	'src/cluster/identity/': 'membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
 	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
 	'src/gluster/':
-		'gluster/ recovery/power-cut cluster/lost-server membership/mixed-versions membership/old-epochs',
+		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost-server membership/mixed-versions membership/old-epochs',
 	'src/heal/': `${CHANGES_OF_SET} cluster/markers cluster/lost-server cluster/fault-schedules cluster/no-quorum cluster/single-server checker/`,
 	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server membership/idle-nodes repair/rebuild`,
 	'src/membership/': `${CHANGES_OF_SET} cluster/markers cluster/odd-clusters cluster/no-quorum`,

@@ -4,6 +4,7 @@ import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
+import {reasonFor} from '../membership/reasons.ts';
 import {type Member} from '../membership/report.ts';
 import {InotifyReplay} from '../overlay/inotify/replay.ts';
 import {assembleRepair, type RepairParts} from '../repair/assemble.ts';
@@ -194,6 +195,17 @@ export class Components {
 		store.mirror?.tick(decision.verdict === 'agreed', discovery.members().length + 1);
 		cluster.reporter.onDecision(decision);
 		cluster.page.recordHealCount(loop.heals?.pending ?? 0);
+		this.#checkCalls();
+	}
+
+	/** Reports calls that fail to the admin, and calls that hang to the config servers (invariant P21). */
+	#checkCalls(): void {
+		const {node, loop, cluster} = this;
+		const {recentFailure, longestRunningMs = 0} = this.#overlay?.stats() ?? {};
+		if (node.problems.has('calls') !== (recentFailure !== undefined)) loop.requestTick();
+		if (recentFailure === undefined) node.problems.delete('calls');
+		else node.problems.set('calls', reasonFor.callsFailing(recentFailure));
+		cluster.trust.reportIfBlocked(Math.max(longestRunningMs, node.current?.longestRunningMs?.() ?? 0));
 	}
 
 	/** A node has changed the tree. See `JournalOptions.onRecords`. */

@@ -36,15 +36,18 @@ export interface WorkerProblem {
 	readonly hekafsFuseProblem: string;
 }
 
+/** Called before an error is sent to the kernel, with the request's opcode and the negative errno. */
+export type ErrorListener = (opcode: number, errno: number) => void;
+
 /**
  * Serves the session that started this thread, until the session ends or the worker retires. The module named in
  * `SessionOptions.workerModule` must call this.
  */
-export const serve = (ops: FilesystemOps): void => {
+export const serve = (ops: FilesystemOps, onError?: ErrorListener): void => {
 	const {fuse} = workerData as {readonly fuse: WorkerContext};
 	const report = (problem: string): void =>
 		parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
-	new ServingThread(fuse, ops, report).run();
+	new ServingThread(fuse, ops, report, onError).run();
 };
 
 /** The largest reply other than file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
@@ -67,13 +70,20 @@ class ServingThread {
 	readonly #dispatcher: Dispatcher;
 	readonly #interruptContext: InterruptContext;
 	readonly #report: (problem: string) => void;
+	readonly #onError: ErrorListener | undefined;
 	/** The queue's `dequeueCount` when it was last found full and stalled. */
 	#stalledAt = -1;
 
-	constructor(context: WorkerContext, ops: FilesystemOps, report: (problem: string) => void) {
+	constructor(
+		context: WorkerContext,
+		ops: FilesystemOps,
+		report: (problem: string) => void,
+		onError?: ErrorListener,
+	) {
 		this.#context = context;
 		this.#ops = ops;
 		this.#report = report;
+		this.#onError = onError;
 		this.#control = new ControlBlock(context.control);
 		this.#queue = new RequestQueue(context.queue);
 		this.#lockWaits = new LockWaits(this.#control, context.lockWaits, context.slot);
@@ -321,6 +331,7 @@ class ServingThread {
 		// Node ID 0 is a negative dentry: like ENOENT, it means that the name does not exist.
 		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.grantedNodeid === 0;
 		this.#stats.count(opcode, absent ? Errno.ENOENT : result);
+		if (result < 0) this.#onError?.(opcode, result);
 		const written = write(this.#context.fd, this.#reply.memory, length);
 		if (written === Errno.EINVAL)
 			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);

@@ -85,6 +85,8 @@ export interface SessionOptions {
 	 * Called on bugs in the filesystem or this layer: an operation threw, the kernel rejected a reply, or a worker died.
 	 */
 	readonly onProblem?: (problem: string) => void;
+	/** Called before an overdue request is failed with ETIMEDOUT. */
+	readonly onOverdue?: (opcode: number) => void;
 }
 
 /** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0086). */
@@ -110,6 +112,7 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 		requestLimits: options.left?.requestLimits ?? readRequestLimits(),
 		onMessage: () => undefined,
 		onProblem: () => undefined,
+		onOverdue: () => undefined,
 		...options,
 		mountpoint: resolveMountpoint(options.mountpoint),
 	};
@@ -132,6 +135,8 @@ export interface SessionStats {
 	/** Clients that wait for a lock. */
 	readonly parked: number;
 	readonly overdueAnswered: number;
+	/** See `Watchdog.longestRunningMs`. */
+	readonly longestRunningMs: number;
 	readonly requests: number;
 	/** Requests refused because the queue was full. */
 	readonly refused: number;
@@ -268,7 +273,10 @@ class FuseSession implements Session {
 		const parked = (this.#parked = new RequestQueue(lockWaits.parked));
 		const starting = (): number => pool.starting;
 		const timeoutStats = new RequestStatsWriter(stats, maxWorkers);
-		const onOverdue = (opcode: number): void => timeoutStats.count(opcode, Errno.ETIMEDOUT);
+		const onOverdue = (opcode: number): void => {
+			timeoutStats.count(opcode, Errno.ETIMEDOUT);
+			settings.onOverdue(opcode);
+		};
 		this.#watchdog = new Watchdog({
 			control,
 			queue,
@@ -325,6 +333,7 @@ class FuseSession implements Session {
 			queued: this.#queue.count,
 			parked: this.#parked.count,
 			overdueAnswered: this.#watchdog.overdueAnswered,
+			longestRunningMs: this.#watchdog.longestRunningMs,
 			refused: this.#control.refused,
 			stuckWorkers: this.#stuckWorkers,
 		};

@@ -104,6 +104,8 @@ export class Watchdog {
 	#lastBacklogMs = 0;
 	/** The number of requests that were failed with ETIMEDOUT. */
 	overdueAnswered = 0;
+	/** The age of the oldest running request at the last tick, not counting waits for a lock. */
+	longestRunningMs = 0;
 
 	constructor(options: WatchdogOptions) {
 		this.#options = options;
@@ -119,10 +121,13 @@ export class Watchdog {
 		const previousTickMs = this.#tickedAtMs;
 		const nowMs = control.now();
 		this.#tickedAtMs = nowMs;
+		this.longestRunningMs = 0;
 		for (let slot = 0; slot < control.usedSlots; slot++) {
 			const request = control.inFlight(slot);
-			if (request === undefined || !this.#isOverdue(request.opcode, request.runningMs)) continue;
-			if (!control.claimReply(request)) continue;
+			if (request === undefined) continue;
+			if (request.opcode !== OPCODE.SETLKW)
+				this.longestRunningMs = Math.max(this.longestRunningMs, request.runningMs);
+			if (!this.#isOverdue(request.opcode, request.runningMs) || !control.claimReply(request)) continue;
 			this.#timeOut(request.opcode, request.uniqueLow, request.uniqueHigh);
 		}
 		for (const waiting of [queue, parked])

@@ -117,7 +117,8 @@ export const isAlive = ({pid, startTicks}: VerifiedProcess): boolean => readStar
 export const waitForExit = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> =>
 	pollUntil(() => !isAlive(process), {intervalMs: POLL_MS, timeoutMs});
 
-const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
+/** Signals a process unless it has exited. */
+export const sendSignal = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 	if (!isAlive(target)) return;
 	try {
 		process.kill(target.pid, signal);

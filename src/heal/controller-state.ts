@@ -111,6 +111,7 @@ export class ControllerState {
 	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
 		| 'brick'
+		| 'calls'
 		| 'disk'
 		| 'history'
 		| 'mirror'

@@ -268,6 +268,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 			probeStore: createMetadataStore(probeBacking),
 			store: createMetadataStore(backings.forUser('changes')),
 			backingFor: user => backings.forUser(user),
+			longestRunningMs: () => backings.longestRunningMs,
 			up,
 			reachable: createRateLimitedProbe(
 				set,

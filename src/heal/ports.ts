@@ -61,6 +61,8 @@ export interface GenerationMount {
 	listSockets?(): readonly number[];
 	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
+	/** As `BackingPool.longestRunningMs`. Absent without a client. */
+	longestRunningMs?(): number;
 	/** As `ClientLog.hasDentryCycle`. Absent without a client. */
 	hasDentryCycle?(): boolean;
 	/** Stops the client at once, as if it had crashed. `end` is still required. Never rejects. Absent without a client. */

@@ -503,6 +503,14 @@ export const CATALOGUE = {
 			'`hfs_config plan` on that server lists the files and remedies, as does its log.',
 		],
 	},
+	'calls-failing': {
+		reason: 'degraded',
+		finding: ['agreement', 'warning', 'programs on that node get errors for valid calls'],
+		help: [
+			'A valid call has failed on this node in the last 12 s; the reason gives the error and its cause.',
+			'See the other codes, and the log of `hekafsd` here and on the servers.',
+		],
+	},
 	'mirror-incomplete': {
 		reason: 'degraded',
 		finding: ['agreement', 'warning', 'without quorum, this node would serve outdated files'],

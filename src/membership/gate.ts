@@ -53,9 +53,10 @@ const NO_SPACE = 10;
 const OVERSIZED_XATTRS = 11;
 /** Negated while the connected bricks are not in sync. */
 const SYNC_EPOCH = 12;
-const CLIENT_PID = 13;
+const LAPSES = 13;
+const CLIENT_PID = 14;
 /** The first of `SOCKETS_MAX` slots; unused ones are 0. */
-const SOCKETS = 14;
+const SOCKETS = 15;
 const SOCKETS_MAX = 16;
 const SLOT_COUNT = SOCKETS + SOCKETS_MAX;
 
@@ -112,6 +113,11 @@ export class GateReader {
 	/** Milliseconds since the main thread last renewed the lease. */
 	get renewedMsAgo(): number {
 		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.slots, LEASE_UNTIL)) | 0);
+	}
+
+	/** Counts the expiries of the lease. It changes if this process was stopped for GATE_LEASE_MS. */
+	get lapses(): number {
+		return Number(this.renewedMsAgo >= GATE_LEASE_MS) + Atomics.load(this.slots, LAPSES);
 	}
 
 	/**
@@ -253,6 +259,7 @@ export class Gate extends GateReader {
 
 	/** Extends the lease of an open gate by `GATE_LEASE_MS`. */
 	renew(): void {
+		Atomics.store(this.slots, LAPSES, this.lapses);
 		Atomics.store(this.slots, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);
 	}
 }

@@ -38,6 +38,23 @@ const FAULT_REMEDIES = {
 const HEAL_REMEDY =
 	'Wait: the servers heal automatically. To start a heal now, run `echo heal > /etc/hekafs/.hekafs/control`.';
 
+const SERVERS_LOST =
+	'the connection to a config server was lost, or the connected servers cannot serve a file';
+/** The errors with which the overlay fails a valid call, and their causes (docs/reference/FILESYSTEM.md, "Errnos"). */
+const CALL_FAILURES = {
+	ETIMEDOUT: 'it waited too long for the config servers, a validator or a lock of another node',
+	EROFS: 'the config servers did not accept changes in time',
+	EIO: 'its outcome is unknown, or the replicas of a file are damaged or in split brain',
+	ENOTCONN: SERVERS_LOST,
+	ECONNABORTED: SERVERS_LOST,
+	ENFILE: 'hekafsd has too many open files or inodes',
+	ENOLCK: 'too many lock requests are waiting, or the config servers cannot grant locks',
+} as const;
+export type CallFailure = keyof typeof CALL_FAILURES;
+
+/** Whether an errno, given by its name, means that a call has failed through no fault of the caller. */
+export const isCallFailure = (name: string): name is CallFailure => name in CALL_FAILURES;
+
 /** Phrases a count of pending heals, with the correct plural. */
 export const describePendingHeals = (count: number): string =>
 	count === 1 ? '1 heal is pending' : `${count} heals are pending`;
@@ -402,6 +419,12 @@ export const reasonFor = {
 			'members-unknown',
 			`cannot list the members of the cluster: ${problem}`,
 			'Run `systemctl start glusterd`, then check `gluster peer status`.',
+		),
+	callsFailing: (errno: CallFailure) =>
+		reason(
+			'calls-failing',
+			`a call on this node has just failed with ${errno}: ${CALL_FAILURES[errno]}`,
+			'Wait: this ends a few seconds after the last failure. If this persists, check `hfs_config status` and the log of hekafsd, on this node and on the config servers.',
 		),
 	healthUnconfirmed: () =>
 		reason(

@@ -85,7 +85,7 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, onControl, history} = options;
-	const {inodes, handles, root, statusBuffer, dirtyQueue, gate} = tables;
+	const {inodes, handles, root, statusBuffer, failures, dirtyQueue, gate} = tables;
 	const parts = createThreadParts(options);
 	const {ctx, inoOf} = parts;
 	const {guard, lease} = ctx;
@@ -107,7 +107,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.
-		next => withVirtual(next, new VirtualFiles({statusBuffer, handles, guard, onControl})),
+		next => withVirtual(next, new VirtualFiles({statusBuffer, failures, handles, guard, onControl})),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
 		// The kernel asks for `security.capability` before writes, which must not cost a lease check.

@@ -199,6 +199,7 @@ export class Guard {
 			if (generation === 0) return lost ?? EROFS;
 			let result: T | Errno = ENOTCONN;
 			let isAttempted = false;
+			const {lapses} = this.#gate;
 			try {
 				const announced = announce(generation);
 				if (announced === ESTALE) return lost ?? ESTALE;
@@ -217,6 +218,8 @@ export class Guard {
 			}
 			if (!isFailure(result)) this.#root.restoreMount(generation);
 			if (isAttempted && (inspect === undefined || !isLost(result))) return result;
+			// The servers disconnect a frozen node, and a retry would overwrite the changes made since (GLUSTER.md G48).
+			if (isAttempted && this.#gate.lapses !== lapses) return result;
 			if (isAttempted) lost = result;
 			retryDeadline ??= new RetryDeadline(this.waitMs);
 			// A change that was never attempted has certainly had no effect.

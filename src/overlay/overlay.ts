@@ -14,7 +14,8 @@ import {type WritingHandles} from '../store/history/open-files.ts';
 import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
-import {type Errno} from '../system/posix/errno.ts';
+import {type CallFailure} from '../membership/reasons.ts';
+import {Errno} from '../system/posix/errno.ts';
 import {pollUntil} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
@@ -87,6 +88,8 @@ interface OverlayStats extends SessionStats {
 	readonly locked: boolean;
 	/** How many generations have become current. */
 	readonly switches: number;
+	/** See `FailedCalls.recent`. */
+	readonly recentFailure: CallFailure | undefined;
 }
 
 const DEFAULT_DESCRIPTORS = 1024;
@@ -481,6 +484,7 @@ class MountedOverlay implements Overlay {
 			handles: this.#tables.handles.used,
 			locked: this.#tables.held.mayHaveLocks,
 			switches: this.#roots.size,
+			recentFailure: this.#tables.failures.recent,
 		};
 	}
 
@@ -578,6 +582,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		workerData,
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
+		onOverdue: opcode => tables.failures.record(opcode, Errno.ETIMEDOUT),
 		onMessage: message => {
 			if (isValidationMessage(message)) dispatcher?.dispatch(message);
 			else if (isWorkerMessage(message))

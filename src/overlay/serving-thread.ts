@@ -67,4 +67,5 @@ serve(
 			post({kind: 'disconnected'});
 		},
 	}),
+	(opcode, errno) => tables.failures.record(opcode, errno),
 );

@@ -25,6 +25,7 @@ import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
+import {createFailureBuffer, FailedCalls} from './tables/failed-calls.ts';
 import {createRecentBuffer, RecentFiles} from './tables/recent-files.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
@@ -45,6 +46,7 @@ export interface OverlayBuffers {
 	readonly directories: SharedArrayBuffer;
 	readonly root: SharedArrayBuffer;
 	readonly statusBuffer: SharedArrayBuffer;
+	readonly failures: SharedArrayBuffer;
 	readonly ring: SharedArrayBuffer;
 	readonly writes: SharedArrayBuffer;
 	readonly dirtyHandles: SharedArrayBuffer;
@@ -78,6 +80,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	directories: createDirectoryBuffer(),
 	root: createRootBuffer(),
 	statusBuffer: createStatusBuffer(SENTINELS.length),
+	failures: createFailureBuffer(),
 	ring: createRingBuffer(RING_BYTES),
 	writes: createWriteCountBuffer(),
 	dirtyHandles: createDirtyHandleBuffer(),
@@ -103,6 +106,7 @@ export interface OverlayTables {
 	readonly directories: DirectoryCache;
 	readonly root: CurrentRoot;
 	readonly statusBuffer: StatusBuffer;
+	readonly failures: FailedCalls;
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly ring: JournalRing;
 	readonly writes: WriteCounts;
@@ -123,14 +127,16 @@ export interface OverlayTables {
 export const openTables = (state: OverlayBuffers): OverlayTables => {
 	const inodes = new InodeTable(state);
 	const inoOf = inodes.getIno;
+	const gate = new GateReader(state.gate, steadyMs, new ClientSockets());
 	return {
-		gate: new GateReader(state.gate, steadyMs, new ClientSockets()),
+		gate,
 		inodes,
 		handles: new HandleTable(state),
 		held: new HeldLocks(state),
 		directories: new DirectoryCache(state.directories),
 		root: new CurrentRoot(state.root),
 		statusBuffer: new StatusBuffer(state.statusBuffer, SENTINELS.length),
+		failures: new FailedCalls(state.failures, gate),
 		inoOf,
 		ring: new JournalRing(state.ring),
 		writes: new WriteCounts(state.writes),

@@ -156,6 +156,8 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 		pool: async () => record('pool').then(() => ({peers: []})),
 		retire: async ({from}) => record('retire', from),
 		connections: () => ({connections: []}),
+		blocked: () => ({}),
+		disconnect: async request => record('disconnect', request),
 	};
 };
 

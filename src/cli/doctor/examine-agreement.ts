@@ -66,6 +66,7 @@ const switchFilesystemRemedy = (
 
 /** Reasons that concern the reporting node. All other reasons concern the filesystem as a whole. */
 const NODE_LOCAL_REASONS: ReadonlySet<FindingReasonCode> = new Set([
+	'calls-failing',
 	'no-members',
 	'mount-failed',
 	'mount-unresponsive',
@@ -220,6 +221,7 @@ const chooseRemedy = (
 		case 'not-joined':
 		case 'peer-untrusted':
 		case 'quota-exceeded':
+		case 'calls-failing':
 		case 'mirror-incomplete':
 		case 'filesystem-differs':
 			return remedy(null, reason.remedy);

@@ -141,6 +141,13 @@ export const PEER_ENDPOINTS = {
 		request: z.object({port: portSchema}),
 		reply: z.object({connections: z.array(z.string()).readonly()}),
 	},
+	/** Makes a config server look for frozen nodes that hold internal locks, in the background. Version 0.4.0 lacks this. */
+	'/v1/peer/blocked': {handler: 'trust.blocked'},
+	/** Closes the brick connections of those of these nodes that do not respond. Version 0.4.0 lacks this. */
+	'/v1/peer/disconnect': {
+		handler: 'trust.disconnect',
+		request: z.object({blockers: z.array(nodeUuidSchema).readonly()}),
+	},
 	'/v1/peer/withdrawal': {
 		handler: 'withdrawal.handle',
 		request: withdrawalRequestSchema,

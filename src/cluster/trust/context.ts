@@ -19,7 +19,7 @@ export interface TrustContext {
 		DiscoveryLoop,
 		'adoptNames' | 'listNames' | 'listAddresses' | 'pollAll' | 'pollNodes' | 'listPeers' | 'refresh'
 	>;
-	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendPinned' | 'syncKeyring'>;
+	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendOnce' | 'sendPinned' | 'syncKeyring'>;
 }
 
 /** Returns this node's name for the keyring: its host name, or its UUID if the host name is not valid in DNS. */

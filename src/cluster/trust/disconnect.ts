@@ -1,30 +1,45 @@
 /**
- * Closes the brick connections of revoked keys. TLS checks a certificate only during the handshake, and GlusterFS does
- * not expose which key a connection used. After each revocation, a server therefore asks the remaining members which
- * connections are theirs, and closes all others. Closing a legitimate connection by mistake only makes its client
+ * Closes the brick connections of revoked keys and of frozen nodes. TLS checks a certificate only during the handshake,
+ * and GlusterFS does not expose which key or lock belongs to a connection. A server therefore asks the members which
+ * connections are theirs, and closes the others. Closing a legitimate connection by mistake only makes its client
  * reconnect.
  */
 import {createHash} from 'node:crypto';
+import {lookup} from 'node:dns/promises';
 import {writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {findBrick} from '../../gluster/brick.ts';
+import {listLockHolders} from '../../gluster/brick-locks.ts';
+import {type VerifiedProcess} from '../../gluster/process.ts';
+import {GATE_LEASE_MS} from '../../membership/gate.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Keyring} from '../../membership/keyring.ts';
 import {errnoName} from '../../system/posix/errno.ts';
 import {readFileOrEmpty} from '../../system/posix/process-status.ts';
 import {
 	listTcpSockets,
+	parseEndpointAddress,
 	parseEndpointPort,
 	shutDownSocket,
 	type TcpSocket,
 	isLoopbackEndpoint,
 } from '../../system/posix/tcp-sockets.ts';
-import {sleep} from '../../system/util/wait.ts';
-import {otherMembers, type TrustContext} from './context.ts';
+import {sleep, withTimeout} from '../../system/util/wait.ts';
+import {type PeerBody} from '../api/peer-endpoints.ts';
+import {displayName, otherMembers, type TrustContext} from './context.ts';
 
 /** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */
 const CLAIM_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
+/** A call that runs this long may be waiting for the lock of a frozen node. */
+export const BLOCKED_MS = 2000;
+/**
+ * A node is frozen if it neither responds nor releases a lock for this long. Its gate has expired by then, so it will not
+ * retry the interrupted change (`GateReader.lapses`).
+ */
+const FROZEN_MS = GATE_LEASE_MS;
+/** How long the other servers then wait for that node. The three times together are below a request's default deadline. */
+const CONFIRM_MS = 1000;
 
 /** Lists root's connections from this node to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
 const listLocalConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
@@ -53,34 +68,61 @@ const hashRevocations = (keyring: Keyring): string => {
 		.digest('hex');
 };
 
-/** Finds the brick's connections that no member claims. */
-const findUnclaimed = async (context: TrustContext, port: number): Promise<readonly TcpSocket[]> => {
-	const {ports} = context.node;
+interface Claims {
+	/** The brick's open connections that no member has claimed. */
+	readonly unclaimed: readonly TcpSocket[];
+	/** The members that have not responded in time. */
+	readonly silent: readonly NodeUuid[];
+}
+
+/** Asks the other members for their connections to the local brick. */
+const collectClaims = async (context: TrustContext, timeoutMs: number): Promise<Claims> => {
+	const {node, peers} = context;
+	const {ports} = node;
+	const port = node.state?.brick?.port ?? ports.bricks.port;
 	// Connections made after this snapshot are checked against the new certificate list.
 	const accepted = listTcpSockets().filter(
 		each => each.state !== 'listening' && each.inode !== 0 && parseEndpointPort(each.local) === port,
 	);
 	const unclaimed = new Map(accepted.map(socket => [`${socket.remote} ${socket.local}`, socket]));
 	for (const connection of listLocalConnections(port, () => true)) unclaimed.delete(connection);
-	const deadline = ports.now() + CLAIM_TIMEOUT_MS;
+	const silent = new Set(otherMembers(context));
+	const deadline = ports.now() + timeoutMs;
 	const requestClaims = async (member: NodeUuid): Promise<void> => {
 		while (unclaimed.size > 0 && ports.now() < deadline) {
 			try {
-				const reply = await context.peers.send(
-					member,
-					'/v1/peer/connections',
-					{port},
-					deadline - ports.now(),
-				);
+				const reply = await peers.send(member, '/v1/peer/connections', {port}, deadline - ports.now());
 				for (const connection of reply.connections) unclaimed.delete(connection);
+				silent.delete(member);
 				return;
 			} catch {
 				await sleep(ports, RETRY_MS);
 			}
 		}
 	};
-	await Promise.all(otherMembers(context).map(requestClaims));
-	return [...unclaimed.values()];
+	// The timeout of a request applies to each of a member's addresses.
+	await withTimeout(Promise.all([...silent].map(requestClaims)), timeoutMs, () => undefined, ports);
+	const open = new Set(listTcpSockets().map(({inode}) => inode));
+	return {unclaimed: [...unclaimed.values()].filter(({inode}) => open.has(inode)), silent: [...silent]};
+};
+
+/** @param why Ends the log message. */
+const closeConnections = async (
+	{node}: TrustContext,
+	brick: VerifiedProcess,
+	sockets: readonly TcpSocket[],
+	why: string,
+): Promise<void> => {
+	const errno = sockets.map(({inode}) => shutDownSocket(brick.pid, inode)).find(result => result < 0);
+	if (errno !== undefined) {
+		node.ports.log(
+			`restarting the brick, because its connections cannot be closed individually: ${errnoName(errno)}`,
+		);
+		await node.withBrickLock(async () => node.ports.bricks.stop());
+	} else if (sockets.length > 0)
+		node.ports.log(
+			`closed ${sockets.length} brick ${sockets.length === 1 ? 'connection' : 'connections'} ${why}`,
+		);
 };
 
 /**
@@ -89,23 +131,105 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
  * @throws If the brick can be neither disconnected nor stopped; the caller should retry.
  */
 export const disconnectRevoked = async (context: TrustContext, run: string): Promise<void> => {
-	const {node, keys} = context;
 	const record = path.join(run, 'revocations-enforced');
-	const revocations = hashRevocations(keys.keyring);
+	const revocations = hashRevocations(context.keys.keyring);
 	if (readFileOrEmpty(record) === revocations) return;
 	const brick = await findBrick(run);
 	if (brick !== undefined) {
-		const unclaimed = await findUnclaimed(context, node.state?.brick?.port ?? node.ports.bricks.port);
-		const errno = unclaimed.map(({inode}) => shutDownSocket(brick.pid, inode)).find(result => result < 0);
-		if (errno !== undefined) {
-			node.ports.log(
-				`restarting the brick, because its connections cannot be closed individually: ${errnoName(errno)}`,
-			);
-			await node.withBrickLock(async () => node.ports.bricks.stop());
-		} else if (unclaimed.length > 0)
-			node.ports.log(
-				`closed ${unclaimed.length} brick ${unclaimed.length === 1 ? 'connection' : 'connections'} after a key was revoked`,
-			);
+		const {unclaimed} = await collectClaims(context, CLAIM_TIMEOUT_MS);
+		await closeConnections(context, brick, unclaimed, 'after a key was revoked');
 	}
 	writeFileSync(record, revocations);
+};
+
+/** Sends a request to the other config servers, and ignores failures. */
+export const sendToServers = async <P extends '/v1/peer/blocked' | '/v1/peer/disconnect'>(
+	{node, peers}: TrustContext,
+	endpoint: P,
+	body: PeerBody<P>,
+): Promise<void> => {
+	const others = (node.state?.set.servers ?? []).filter(({uuid}) => uuid !== node.self);
+	await Promise.allSettled(
+		others.map(async ({uuid}) => peers.sendOnce(uuid, endpoint, body, 2 * CONFIRM_MS)),
+	);
+};
+
+/** Selects the members that have one of these host names. A host that was renamed since it joined can be any of them. */
+export const selectByHostname = (
+	{validKeys}: Pick<Keyring, 'validKeys'>,
+	members: readonly NodeUuid[],
+	hostnames: readonly string[],
+): readonly NodeUuid[] =>
+	members.filter(member =>
+		hostnames.some(hostname => {
+			const named = validKeys.filter(({name}) => name === hostname);
+			return named.length === 0 || named.some(({node}) => node === member);
+		}),
+	);
+
+/** Closes the connections of the silent blockers. Other silent members keep theirs, and with them their users' locks. */
+const disconnectBlockers = async (
+	context: TrustContext,
+	brick: VerifiedProcess,
+	{unclaimed, silent}: Claims,
+	blockers: readonly NodeUuid[],
+): Promise<void> => {
+	const names = blockers
+		.filter(member => silent.includes(member))
+		.map(member => displayName(context, member));
+	if (names.length === 0) return;
+	const lookups = silent
+		.filter(member => !blockers.includes(member))
+		.flatMap(member => context.discovery.listAddresses(member))
+		.map(async name =>
+			withTimeout(
+				lookup(name, {all: true}).catch(() => []),
+				CONFIRM_MS,
+				() => [],
+			),
+		);
+	const spared = new Set((await Promise.all(lookups)).flat().map(({address}) => address));
+	const sockets = unclaimed.filter(({remote}) => !spared.has(parseEndpointAddress(remote)));
+	await closeConnections(
+		context,
+		brick,
+		sockets,
+		`of ${names.join(', ')}, which held an internal lock and did not respond`,
+	);
+};
+
+/**
+ * Disconnects the members that do not respond while they hold an internal lock (GLUSTER.md G48). The other servers
+ * disconnect them first, so that an interrupted change reaches no brick when its node continues. Calls must not overlap.
+ * @throws As `listLockHolders`, and if the brick can be neither disconnected nor stopped.
+ */
+export const disconnectFrozen = async (context: TrustContext, run: string): Promise<void> => {
+	const brick = await findBrick(run);
+	if (brick === undefined) return;
+	const sinceMs = Date.now();
+	const claims = await collectClaims(context, FROZEN_MS);
+	if (claims.unclaimed.length === 0 || claims.silent.length === 0) return;
+	const blockers = selectByHostname(
+		context.keys.keyring,
+		claims.silent,
+		await listLockHolders(brick, run, sinceMs),
+	);
+	if (blockers.length === 0) return;
+	await sendToServers(context, '/v1/peer/disconnect', {blockers});
+	await disconnectBlockers(context, brick, claims, blockers);
+};
+
+/**
+ * Disconnects the members that another server has found frozen, unless they respond to this one. The fault may be that
+ * server's own link.
+ * @throws If the brick can be neither disconnected nor stopped.
+ */
+export const disconnectReported = async (
+	context: TrustContext,
+	run: string,
+	blockers: readonly NodeUuid[],
+): Promise<void> => {
+	const brick = await findBrick(run);
+	if (brick !== undefined)
+		await disconnectBlockers(context, brick, await collectClaims(context, CONFIRM_MS), blockers);
 };

@@ -12,6 +12,7 @@ import {EMPTY_KEYRING, computeFingerprint} from '../../membership/keyring.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {type Member} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
+import {sleep} from '../../system/util/wait.ts';
 import {type AdmissionBatches, admit, createAdmissionBatches, createToken} from './admit.ts';
 import {auditLines} from './audit.ts';
 import {
@@ -21,7 +22,14 @@ import {
 	localNodeName,
 	type TrustContext,
 } from './context.ts';
-import {claimConnections, disconnectRevoked} from './disconnect.ts';
+import {
+	BLOCKED_MS,
+	claimConnections,
+	disconnectFrozen,
+	disconnectReported,
+	disconnectRevoked,
+	sendToServers,
+} from './disconnect.ts';
 import {join} from './join.ts';
 import {removeMember, revokeDetached} from './remove.ts';
 import {revokeUnusedKeys, rotateKey} from './rotate.ts';
@@ -171,6 +179,38 @@ export class TrustService implements Service<'trust'> {
 	/** Lists this node's connections to a brick port. See `claimConnections`. */
 	connections({port}: PeerBody<'/v1/peer/connections'>): PeerReply<'/v1/peer/connections'> {
 		return {connections: claimConnections(port)};
+	}
+
+	/**
+	 * Asks the config servers to look for a frozen node, if a call has been running for too long.
+	 * @param runningMs The age of this node's oldest call to the private mount.
+	 */
+	reportIfBlocked(runningMs: number): void {
+		const {node} = this.#options;
+		// Calls wait for a change of the server set, which drops all locks anyway.
+		if (runningMs < BLOCKED_MS || node.switching.inProgress) return;
+		this.blocked();
+		this.#inBackground('report a blocked call', async () => {
+			await Promise.all([
+				sendToServers(this.#options, '/v1/peer/blocked', {}),
+				sleep(node.ports, BLOCKED_MS),
+			]);
+		});
+	}
+
+	/** Starts `disconnectFrozen`. Each run sends a request to every member, so runs are at least BLOCKED_MS apart. */
+	blocked(): object {
+		const {node, run} = this.#options;
+		this.#inBackground('disconnect frozen nodes', async () => {
+			await Promise.all([disconnectFrozen(this.#options, run), sleep(node.ports, BLOCKED_MS)]);
+		});
+		return {};
+	}
+
+	/** See `disconnectReported`. */
+	async disconnect({blockers}: PeerBody<'/v1/peer/disconnect'>): Promise<object> {
+		await disconnectReported(this.#options, this.#options.run, blockers);
+		return {};
 	}
 
 	#disconnect(): void {

@@ -20,6 +20,7 @@ import {Errno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {DT} from '../../system/posix/names.ts';
 import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {type FailedCalls} from '../tables/failed-calls.ts';
 import {type StatusBuffer} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
 import {type Guard} from '../guard.ts';
@@ -48,7 +49,7 @@ const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM
 const FOREVER_MS = 315_360_000_000;
 
 const CONTROL_NODEID = findSentinelNodeid(Buffer.from('control'));
-const REASON_NODEID = findSentinelNodeid(Buffer.from('reason'));
+const REASON_NODEIDS = new Set(['reason', 'degraded'].map(name => findSentinelNodeid(Buffer.from(name))));
 const UNCONFIRMED_REASON = Buffer.from(`${formatReason(reasonFor.healthUnconfirmed())}\n`);
 /** Longer than any command with its newline. */
 const CONTROL_MAX_BYTES = 64;
@@ -171,6 +172,7 @@ const unsupportedHandlers = (backing: FilesystemOps): Partial<FilesystemOps> => 
 /** Dependencies of `VirtualFiles`. */
 export interface VirtualParts {
 	readonly statusBuffer: StatusBuffer;
+	readonly failures: FailedCalls;
 	readonly handles: HandleTable;
 	readonly guard: Guard;
 	readonly onControl: (command: ControlFileCommand) => void;
@@ -179,14 +181,16 @@ export interface VirtualParts {
 /** Implements the FUSE operations on the virtual directory and the sentinels. Failures are negative errnos. */
 export class VirtualFiles {
 	readonly #statusBuffer: StatusBuffer;
+	readonly #failures: FailedCalls;
 	readonly #handles: HandleTable;
 	readonly #guard: Guard;
 	readonly #onControl: (command: ControlFileCommand) => void;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	readonly #startedMs = Date.now();
 
-	constructor({statusBuffer, handles, guard, onControl}: VirtualParts) {
+	constructor({statusBuffer, failures, handles, guard, onControl}: VirtualParts) {
 		this.#statusBuffer = statusBuffer;
+		this.#failures = failures;
 		this.#handles = handles;
 		this.#guard = guard;
 		this.#onControl = onControl;
@@ -288,17 +292,23 @@ export class VirtualFiles {
 
 	#readText(nodeid: number): Buffer {
 		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
-		return this.#isUnexplained(nodeid, text.length) ? UNCONFIRMED_REASON : text;
+		return REASON_NODEIDS.has(nodeid) ? this.#completeReasons(text) : text;
 	}
 
-	/** Whether this is `reason`, and it is empty at a closed gate: the main thread is blocked, or has yet to publish. */
-	#isUnexplained(nodeid: number, length: number): boolean {
-		return nodeid === REASON_NODEID && length === 0 && this.#guard.view().state !== 'open';
+	/** Adds the reason that the main thread has yet to publish, or cannot because it is blocked. */
+	#completeReasons(published: Buffer): Buffer {
+		if (published.length === 0 && this.#guard.view().state !== 'open') return UNCONFIRMED_REASON;
+		const failure = this.#failures.recent;
+		if (failure === undefined) return published;
+		const line = Buffer.from(`${formatReason(reasonFor.callsFailing(failure))}\n`);
+		return published.includes(line) ? published : Buffer.concat([published, line]);
 	}
 
 	#exists(nodeid: number): boolean {
 		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return true;
-		return sentinelRow(nodeid)?.exists(this.#guard.view()) ?? false;
+		const gate = this.#guard.view();
+		const degraded = gate.degraded || this.#failures.recent !== undefined;
+		return sentinelRow(nodeid)?.exists({...gate, degraded}) ?? false;
 	}
 
 	#entryFields(
@@ -314,7 +324,7 @@ export class VirtualFiles {
 		const index = sentinelIndex(nodeid);
 		const text = row === undefined ? undefined : this.#statusBuffer.describe(index);
 		const published = nodeid === CONTROL_NODEID ? 0 : (text?.length ?? 0);
-		const length = this.#isUnexplained(nodeid, published) ? UNCONFIRMED_REASON.length : published;
+		const length = REASON_NODEIDS.has(nodeid) ? this.#readText(nodeid).length : published;
 		const changedMs = text !== undefined && text.changedMs !== 0 ? text.changedMs : this.#startedMs;
 		const out = this.#statx;
 		out.writeUInt32LE(4096, STATX.blksize);

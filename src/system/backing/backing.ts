@@ -228,6 +228,7 @@ class QueuedBacking implements Backing {
 	/** The running call. `#inFlight` resolves when it has finished. */
 	#current: Call | undefined;
 	#inFlight: Promise<void> = Promise.resolve();
+	#startedMs = 0;
 	#unresponsive = false;
 	#closed: Promise<void> | undefined;
 
@@ -241,6 +242,11 @@ class QueuedBacking implements Backing {
 
 	get unresponsive(): boolean {
 		return this.#unresponsive;
+	}
+
+	/** The age of the running call; 0 if there is none. */
+	get runningMs(): number {
+		return this.#current === undefined ? 0 : performance.now() - this.#startedMs;
 	}
 
 	async call<K extends CallName>(
@@ -278,6 +284,7 @@ class QueuedBacking implements Backing {
 
 	async #execute(call: Call): Promise<void> {
 		const {name, args} = call;
+		this.#startedMs = performance.now();
 		// An `unlock` may have stayed in the queue past its deadline, so restart its timer.
 		if (name === 'unlock') this.#setDeadline(call, call.timeoutMs);
 		const [outcome] = await Promise.allSettled([Reflect.apply(this.#directory[name], this.#directory, args)]);
@@ -356,7 +363,7 @@ class QueuedBacking implements Backing {
  */
 export class BackingPool implements AsyncDisposable {
 	readonly #options: BackingOptions;
-	readonly #byUser = new Map<string, Backing>();
+	readonly #byUser = new Map<string, QueuedBacking>();
 
 	constructor(options: BackingOptions) {
 		this.#options = options;
@@ -367,6 +374,11 @@ export class BackingPool implements AsyncDisposable {
 		const backing = this.#byUser.get(user) ?? new QueuedBacking(this.#options);
 		this.#byUser.set(user, backing);
 		return backing;
+	}
+
+	/** The age of the oldest running call; 0 if there is none. */
+	get longestRunningMs(): number {
+		return Math.max(0, ...[...this.#byUser.values()].map(({runningMs}) => runningMs));
 	}
 
 	/** Closes all backings. */

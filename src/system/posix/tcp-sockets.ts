@@ -3,6 +3,7 @@
  * @see proc_net(5)
  */
 import {readdirSync, readlinkSync} from 'node:fs';
+import {SocketAddress} from 'node:net';
 import {type Errno, isErrno} from './errno.ts';
 import {close} from './files.ts';
 import {bind, checked, syscallNumber} from './libc.ts';
@@ -52,6 +53,14 @@ export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocke
 
 /** Extracts the port from `TcpSocket.local` or `TcpSocket.remote`. */
 export const parseEndpointPort = (endpoint: string): number => Number.parseInt(endpoint.slice(-4), 16);
+
+/** Extracts the IP address from `TcpSocket.local` or `TcpSocket.remote`, in the notation of inet_ntop(3). */
+export const parseEndpointAddress = (endpoint: string): string => {
+	const bytes = Buffer.from(endpoint.slice(0, -5), 'hex').swap32();
+	if (isIpv4Endpoint(endpoint)) return bytes.join('.');
+	return new SocketAddress({address: bytes.toString('hex').match(/.{4}/g)!.join(':'), family: 'ipv6'})
+		.address;
+};
 
 /** Maps the inode of each socket of a process to its descriptor. Returns undefined if the process is gone. */
 export const listSocketDescriptors = (pid: number): ReadonlyMap<number, number> | undefined => {

@@ -80,6 +80,23 @@ test('refuses mutations unless the gate is open for the current generation', t =
 	t.is(guard.read(never), Errno.ENOTCONN);
 });
 
+test('does not retry a mutation whose reply was lost while this node was frozen', t => {
+	const {set, attach, guard, pass} = setUp();
+	attach(1);
+	const mutateWithPause = (frozenMs: number): number => {
+		set('open');
+		let attempts = 0;
+		return guard.mutate(() => {
+			if (attempts++ > 0) return 0;
+			pass(frozenMs);
+			set('open');
+			return Errno.ENOTCONN;
+		}, idempotent);
+	};
+	t.is(mutateWithPause(GATE_LEASE_MS), Errno.ENOTCONN);
+	t.is(mutateWithPause(0), 0);
+});
+
 test('waits for the gate when the overlay is a mount ahead of it', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(2);

@@ -1,0 +1,53 @@
+/** Finds the hosts that hold internal locks on the local brick. Only a statedump shows them (GLUSTER.md G48). */
+import {mkdir, readdir, readFile, rm} from 'node:fs/promises';
+import {join} from 'node:path';
+import {HekafsError} from '../system/errors.ts';
+import {pollUntil} from '../system/util/wait.ts';
+import {writePrivateFile} from './daemon.ts';
+import {sendSignal, type VerifiedProcess} from './process.ts';
+
+const DUMP_WAIT = {intervalMs: 20, timeoutMs: 3000};
+/** The files of `withClusterLock`. A flock(2) on any other file belongs to a user, or blocks no request. */
+const CLUSTER_LOCK = /^path=\/\.hekafs\/(?:renames|xattrs)$/m;
+/** The end of a granted lock's line, with the client's host name and the time in UTC (`pl_dump_lock`). */
+const GRANTED = /-HOST:(\S+)-PC_NAME:.*, granted at (\S+) (\d\d:\d\d:\d\d)/;
+
+/**
+ * Extracts the hosts that hold the lock of an AFR transaction, or one of the overlay's cluster-wide locks.
+ * @param grantedByMs Locks that were granted later are ignored. In ms since the epoch; a statedump has whole seconds.
+ */
+export const parseLockHolders = (statedump: string, grantedByMs: number): readonly string[] =>
+	statedump.split('\n[').flatMap(section =>
+		section.split('\n').flatMap(line => {
+			const [, host, date, time] = GRANTED.exec(line) ?? [];
+			if (host === undefined || (line.startsWith('posixlk.') && !CLUSTER_LOCK.test(section))) return [];
+			return Date.parse(`${date!}T${time!}Z`) <= grantedByMs ? [host] : [];
+		}),
+	);
+
+/**
+ * Has the brick dump its inodes, and returns the result of `parseLockHolders`. Calls must not overlap.
+ * @throws HekafsError HEKAFS_TIMEOUT or HEKAFS_NO_SPACE.
+ */
+export const listLockHolders = async (
+	brick: VerifiedProcess,
+	runDirectory: string,
+	grantedByMs: number,
+): Promise<readonly string[]> => {
+	const directory = join(runDirectory, 'statedump');
+	const optionsFile = `/run/gluster/glusterdump.${brick.pid}.options`;
+	try {
+		await mkdir(directory, {recursive: true, mode: 0o700});
+		await writePrivateFile(optionsFile, `path=${directory}\ninode=yes\ninodectx=yes\n`);
+		sendSignal(brick, 'SIGUSR1');
+		// The file gets this name when it is complete.
+		const name = await pollUntil(
+			async () => (await readdir(directory)).find(each => each.includes('.dump.')),
+			DUMP_WAIT,
+		);
+		if (name === undefined) throw new HekafsError('HEKAFS_TIMEOUT', 'the brick has not listed its locks');
+		return parseLockHolders(await readFile(join(directory, name), 'latin1'), grantedByMs);
+	} finally {
+		for (const path of [optionsFile, directory]) await rm(path, {recursive: true, force: true});
+	}
+};
