@@ -42,6 +42,8 @@ const RETRY_PAUSE_MS = 500;
 const REMOVE_AFTER_ROUNDS = 5;
 /** Pause between the reads that await a commit. It is shorter than the renames of one commit. */
 const COMMIT_READ_PAUSE_MS = 20 * SLOWDOWN;
+/** How long a node reports a failed call (docs/reference/INTERFACE.md). */
+const REPORTED_US = 12_000_000;
 const COMMIT_LIMIT_MS = 120_000;
 /** On a tmpfs of the host, so that a power cut leaves no files behind. */
 const COMMIT_SCRATCH = '/run/committer';
@@ -67,14 +69,38 @@ const findFirstWriter = ({nodes}: Client, cycle: number): string => nodes[cycle 
 const findFirstRegister = (client: Client, cycle: number): string =>
 	buildKey(RARE_KINDS[cycle % RARE_KINDS.length]!, findFirstWriter(client, cycle));
 
+const hasSentinel = ({root}: Client, name: string): boolean =>
+	fs.existsSync(path.join(root, '.hekafs', name));
+
+/**
+ * Returns `Operation.report` with a leading space. It is empty if the overlay is gone, or if the failure may be too old
+ * to be reported.
+ */
+const readReport = (client: Client, invokedUs: number): string => {
+	const isHealthy = hasSentinel(client, 'healthy');
+	const health = isHealthy ? 'healthy' : hasSentinel(client, 'writable') ? 'degraded' : 'refusing';
+	let reasons;
+	try {
+		reasons = fs.readFileSync(path.join(client.root, '.hekafs', 'reason'), 'utf8');
+	} catch {
+		return '';
+	}
+	const codes = reasons.match(/^[a-z-]+/gm) ?? [];
+	return readClockUs() - invokedUs < REPORTED_US ? ` ${health}:${codes.join()}` : '';
+};
+
 /** Runs and logs a change, and returns whether it succeeded. */
-const attempt = ({ledger}: Client, action: Action, key: string, number: number, run: () => void): boolean => {
-	const call = `${action} ${key} ${number} ${readClockUs()}`;
+const attempt = (client: Client, action: Action, key: string, number: number, run: () => void): boolean => {
+	const {ledger} = client;
+	const wasWritable = hasSentinel(client, 'writable');
+	const invokedUs = readClockUs();
+	const call = `${action} ${key} ${number} ${invokedUs}`;
 	fs.writeSync(ledger, `? ${call}\n`);
 	try {
 		run();
 	} catch (error) {
-		fs.writeSync(ledger, `! ${call} ${readClockUs()} ${formatErrorCode(error)}\n`);
+		const failure = `! ${call} ${readClockUs()} ${formatErrorCode(error)}`;
+		fs.writeSync(ledger, `${failure}${wasWritable ? readReport(client, invokedUs) : ''}\n`);
 		return false;
 	}
 	fs.writeSync(ledger, `= ${call} ${readClockUs()}\n`);
@@ -87,19 +113,20 @@ interface Read {
 	readonly line: string;
 }
 
-const readRegister = ({root}: Client, key: string): Read => {
+const readRegister = (client: Client, key: string): Read => {
 	// `writable` is also absent while a quorum of the disks is nearly full. Such reads are then not checked.
-	const hasQuorum = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
+	const hasQuorum = (): boolean => hasSentinel(client, 'writable');
 	const hadQuorum = hasQuorum();
 	let value = 0;
 	let errno = '';
 	const invokedUs = readClockUs();
 	try {
-		value = Number(fs.readFileSync(path.join(root, findDirectory(key), key), 'utf8'));
+		value = Number(fs.readFileSync(path.join(client.root, findDirectory(key), key), 'utf8'));
 	} catch (error) {
 		errno = ` ${formatErrorCode(error)}`;
 	}
 	const returnedUs = readClockUs();
+	if (errno !== '' && hadQuorum) errno += readReport(client, invokedUs);
 	const action: Action = hadQuorum && hasQuorum() ? 'read' : 'offline-read';
 	const call = `${errno === '' ? '=' : '!'} ${action} ${key} ${value}`;
 	return {outcome: call + errno, line: `${call} ${invokedUs} ${returnedUs}${errno}\n`};

@@ -112,6 +112,14 @@ const stopDaemonLonger = async (context: FaultContext): Promise<boolean> => {
 	return stopDaemon({...context, holdMs: holdMs + (holdMs > LONG_HOLD.fromMs ? LONG_HOLD.extraMs : 0)});
 };
 
+/** Stops all processes but the host's init, as `docker pause` does. */
+const stopNode: InjectFault = async ({host, holdMs}) =>
+	stopProcesses(
+		host,
+		host.processes().flatMap(({pid}) => (pid === 1 ? [] : pid)),
+		holdMs + LONG_HOLD.extraMs,
+	);
+
 /** Whether a change on the host was acknowledged so recently that the host must still be announced. */
 const isAnnounced = (host: Host): boolean => {
 	const lines = readFileSync(join(host.directory, FILES.writerLedger), 'utf8').split('\n');
@@ -231,6 +239,7 @@ export const FAULTS: Readonly<Record<string, InjectFault>> = {
 	'kill -9 of hekafsd': killDaemon,
 	'kill -9 of an announced writer': whileAnnounced(killDaemon),
 	'SIGSTOP of an announced writer': whileAnnounced(stopDaemonLonger),
+	'SIGSTOP of a writing node': whileAnnounced(stopNode),
 	'SIGSTOP of a lease holder': stopLeaseHolder,
 	'damaged replica': damageReplica,
 	'full disk': whileInjected(fill, async host => failsToWrite(host, /No space left/), 0),

@@ -43,6 +43,11 @@ export interface Operation {
 	readonly invokedUs: number;
 	/** Time just after the call; Infinity if the client died before it returned. */
 	readonly returnedUs: number;
+	/**
+	 * The node's health and reason codes just after a failure, as `degraded:server-down,calls-failing`. Only for an
+	 * operation that began while the node was writable.
+	 */
+	readonly report?: string | undefined;
 }
 
 /** Operations by node name. A node's changes are in program order, and so are its reads. */
@@ -57,13 +62,14 @@ const DEFINITE_ERRNOS = new Set(['EROFS', 'EEXIST', 'exit-6']);
 /**
  * Parses a ledger into its operations, in order.
  * @param ledger One line before each operation (`? set h1 7 INVOKED`) and one after it (`= set h1 7 INVOKED RETURNED`
- *   or `! set h1 7 INVOKED RETURNED EROFS`). Reads have only the second. The last line may be truncated.
+ *   or `! set h1 7 INVOKED RETURNED EROFS [REPORT]`). Reads have only the second. The last line may be truncated.
  */
 export const parseLedger = (ledger: string): readonly Operation[] => {
 	const operations: Operation[] = [];
 	let pending: Operation | undefined;
 	for (const line of ledger.split('\n').slice(0, -1)) {
-		const [mark, action, key = '', number, invoked, returned = 'Infinity', errno = 'none'] = line.split(' ');
+		const [mark, action, key = '', number, invoked, returned = 'Infinity', errno = 'none', report] =
+			line.split(' ');
 		const operation = {
 			// Only client.ts writes ledgers, and it writes an Action here.
 			action: action as Action,
@@ -72,6 +78,7 @@ export const parseLedger = (ledger: string): readonly Operation[] => {
 			errno,
 			invokedUs: Number(invoked),
 			returnedUs: Number(returned),
+			...(report !== undefined && {report}),
 		};
 		// Any line but its result means that the client died during the pending operation.
 		if (pending !== undefined && (mark === '?' || action !== pending.action)) operations.push(pending);

@@ -127,6 +127,24 @@ const checkSpuriousEnoent = (ledgers: Ledgers, restarts: readonly Restart[]): st
 		});
 	});
 
+/** The errors that no operation of the checker can cause by itself. */
+const OVERLAY_ERRNOS = new Set(['ETIMEDOUT', 'EROFS', 'EIO', 'ENOTCONN', 'ECONNABORTED', 'ENFILE', 'ENOLCK']);
+
+/**
+ * After such an error the node is not healthy, and gives a reason: why it refuses writes, or else the failure itself
+ * (invariant P21). A new hekafsd does not know the failures of its predecessor.
+ */
+const checkHiddenFailures = (ledgers: Ledgers, restarts: readonly Restart[]): string[] =>
+	[...ledgers].flatMap(([node, operations]) =>
+		operations.flatMap(({action, key, errno, report, invokedUs, returnedUs}) => {
+			if (report === undefined || !OVERLAY_ERRNOS.has(errno)) return [];
+			if (/^refusing:.|^degraded:.*calls-failing/.test(report)) return [];
+			if (restarts.some(each => each.node === node && each.fromUs <= returnedUs && invokedUs <= each.toUs))
+				return [];
+			return [`${node} got ${errno} for ${action} ${key} at ${returnedUs} µs, but reported "${report}"`];
+		}),
+	);
+
 /**
  * Returns a description of each violation; empty if there is none.
  * @param tree The final content of the filesystem.
@@ -140,6 +158,7 @@ export const findViolations = (
 	...checkRegisterReads(ledgers, restarts),
 	...checkCommits(ledgers, tree, restarts),
 	...checkSpuriousEnoent(ledgers, restarts),
+	...checkHiddenFailures(ledgers, restarts),
 	...checkRegisters(ledgers, tree),
 	...checkStaleNames(ledgers, tree),
 	...checkClaims(ledgers, tree),

@@ -65,6 +65,11 @@ test('accepts a valid ledger, whether or not unacknowledged operations took effe
 	t.deepEqual(checkLedgers({...LEDGERS, h3: buildReadsThenEnoent(10, 1)}, TREE), []);
 });
 
+test('accepts failures that the node reports, and those that the client has caused', t => {
+	const h3 = ['EIO degraded:server-down,calls-failing', 'EROFS refusing:no-quorum', 'EEXIST healthy:'];
+	t.deepEqual(checkLedgers({...LEDGERS, h3: h3.map(end => `! stage h3 1 ${end}\n`).join('')}, TREE), []);
+});
+
 test('accepts ENOENT during a restart only if the mount was replaced', t => {
 	const ledgers = new Map([['h3', parseLedger('! append h3 1 20 21 ENOENT\n')]]);
 	const isReported = (toUs: number, hasRemounted: boolean): boolean =>
@@ -114,6 +119,14 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 		{},
 		{h2: '? claim 7 7\n= claim 7 7\n'},
 		/h1 and h2 made the exclusive name 7/,
+	],
+	['a call fails on a healthy node', {}, {h3: '! stage h3 1 EROFS healthy:\n'}, /h3 got EROFS .* "healthy:"/],
+	['a failed call has no reason', {}, {h3: '! stage h3 1 EIO refusing:\n'}, /h3 got EIO .* "refusing:"/],
+	[
+		'the reason of a failed call is another one',
+		{},
+		{h3: '! stage h3 1 ENOTCONN degraded:server-down\n'},
+		/h3 got ENOTCONN .* "degraded:server-down"/,
 	],
 	['a refused write is read', {}, {h2: '= read h1 2\n'}, /h2 read 2 .* refused/],
 	['a value that was never written is read', {}, {h2: '= read h1 8\n'}, /h2 read 8 .* never written/],
