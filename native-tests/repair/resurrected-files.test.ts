@@ -4,6 +4,7 @@
  */
 import {ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -50,6 +51,25 @@ nativeTest(
 			t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
 	},
 );
+
+nativeTest(NEEDS, 'link counts are right once a writer that missed a server is healthy', async t => {
+	const cluster = await fourNodes(t);
+	const {hosts} = cluster.lab;
+	const [server, writer] = [cluster.host(3), cluster.host(4)];
+	const inDirectory = async (host: Host, script: string): Promise<string> =>
+		host.shell(`cd ${ROOT}/counts && ${script}`);
+	await writer.shell(`mkdir -p ${ROOT}/counts/tree`);
+	await inDirectory(writer, 'touch unlinked former copied && ln unlinked link && ln copied tree/');
+	await writer.cut(server);
+	await waitForSentinel(writer, 'degraded', true);
+	await inDirectory(writer, 'rm -r link tree && mv former renamed');
+	await cluster.lab.healNet();
+	await waitForSentinel(writer, 'healthy', true);
+	// Reads go to the servers at first.
+	const check = async (host: Host): Promise<void> =>
+		void t.is(await inDirectory(host, `stat -c '%n %h' *`), 'copied 1\nrenamed 1\nunlinked 1\n', host.name);
+	await Promise.all(hosts.map(async host => readUntilMirrorServes(host, async () => check(host))));
+});
 
 nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
 	const cluster = await fourNodes(t);

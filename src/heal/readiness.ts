@@ -26,12 +26,15 @@ const dirtyEntriesError = (node: NodeUuid): HekafsError =>
 	);
 
 /**
- * Reclaims this node's locks on all bricks, and checks that its brick has no dirty entries.
+ * Reclaims this node's locks on all bricks, and checks that its brick has no hidden links or dirty entries.
  * @throws HekafsError HEKAFS_BUSY if the node is not ready yet.
  */
 export const requireReady = async (node: ControllerState): Promise<void> => {
 	const {self, ports, state} = node;
 	const directory = state?.brick?.directory;
+	// A node that wrote without this brick becomes healthy only after asking, even if no server has noticed the heal.
+	if (directory !== undefined && !(await ports.bricks.removeHiddenLinks(directory, state!.set.filesystemId)))
+		throw new HekafsError('HEKAFS_BUSY', `server ${self} still counts the links in a removed directory`);
 	if (directory !== undefined && (await ports.bricks.hasDirtyEntries(directory)))
 		throw dirtyEntriesError(self);
 	if (state?.brick != null && !(await ports.bricks.isIndexComplete(state.brick.directory, state.set)))

@@ -10,7 +10,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {type ExecutionContext} from 'ava';
 import {Agent, type Answer, type Call} from './agent.ts';
-import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../cluster/cluster.ts';
+import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
 import {crossesTopLevel, RandomCalls} from './random-calls.ts';
@@ -219,14 +219,8 @@ class Comparison {
 		await this.compareTrees();
 		for (const {host} of [reader, writer]) await host.healNet();
 		for (const {host} of this.#nodes) await waitForSentinel(host, 'healthy', true);
-		// AFR moves the former name of a renamed file here. It is usually gone by now; no mirror notices a later removal.
-		const listFormerNames = async (): Promise<string> =>
-			reader.host.shell('ls /var/lib/hekafs/bricks/*/.glusterfs-anonymous-inode-* 2>/dev/null || true');
-		if ((await listFormerNames()) !== '') {
-			await waitFor(async () => (await listFormerNames()) === '', {what: 'h1 has removed the former names'});
-			await runHfsConfig(reader.host, 'rescan');
-		}
 		this.#isPartitioned = false;
+		await this.compareTrees();
 	}
 
 	/** Compares the whole tree on every node. */

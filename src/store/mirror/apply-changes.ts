@@ -1,5 +1,6 @@
 /** Applies reported changes to the mirror without a full scan. */
 import {type BytePath, getBaseName, joinPath} from '../../system/util/byte-path.ts';
+import {groupBy} from '../../system/util/group-by.ts';
 import {type ChangedFile} from './dirty-queue.ts';
 import {type PathIndex} from './path-index.ts';
 import {countLinks, getIno} from './record.ts';
@@ -16,7 +17,9 @@ export const listPaths = ({path, file, directory}: ChangedFile, index: PathIndex
 ];
 
 /**
- * Scans the paths of the changes, and the other hard links of the files there.
+ * Scans the paths of the changes, and the other hard links of the files there. A file whose link count differs from the
+ * number of its names counts as unreadable: the count may be from a brick that has yet to heal a directory, and no
+ * change is reported when it does (GLUSTER.md G39).
  * @param suspects The set that `scan` was created with. The changed files are added, and stay until they are found.
  * @returns false if a change has neither a path nor an inode number, so that a full scan is needed.
  * @throws As `Scan`.
@@ -33,18 +36,13 @@ export const applyChanges = async (
 		new Set(some.flatMap(change => listPaths(change, index)));
 	const paths = listAll(changes);
 	const found = await scan.scanPaths([...paths], listAll(changes.filter(({isRenamed}) => isRenamed)));
-	const linked = new Set([...found.values()].filter(statx => countLinks(statx) > 1).map(getIno));
-	const siblings = [...linked].flatMap(ino => index.get(ino)).filter(path => !paths.has(path));
-	const located = new Map<bigint, {readonly links: number; readonly paths: BytePath[]}>();
-	for (const [path, statx] of [...found, ...(await scan.scanPaths(siblings))]) {
-		const file = located.get(getIno(statx)) ?? {links: countLinks(statx), paths: []};
-		file.paths.push(path);
-		located.set(getIno(statx), file);
-	}
-	for (const [ino, file] of located) {
-		if (file.paths.length < file.links) continue;
-		index.replace(ino, file.paths);
-		suspects.delete(ino);
+	const siblings = await scan.scanPaths([...scan.linked].filter(path => !paths.has(path)));
+	for (const [ino, links] of groupBy([...found, ...siblings], ([, statx]) => getIno(statx))) {
+		const names = links.map(([path]) => path);
+		if (links.every(([, statx]) => countLinks(statx) === names.length)) {
+			index.replace(ino, names);
+			suspects.delete(ino);
+		} else for (const path of names) scan.unreadable.add(path);
 	}
 	for (const file of files) if (index.get(file).length === 0) suspects.delete(file);
 	return changes.every(({file, path}) => file !== 0n || path !== null);

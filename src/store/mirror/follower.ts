@@ -89,6 +89,9 @@ interface FollowedMount {
 export const canSkipRescan = (checkedMs: number, scanDueMs: number, nowMs: number): boolean =>
 	nowMs <= Math.max(checkedMs + RESUME_WITHIN_MS, scanDueMs);
 
+/** Returns a change that compares a path again. Like a renamed directory, an unreadable one may lack any change below it. */
+const toRescan = (path: BytePath): ChangedFile => ({path, file: 0n, directory: 0n, isRenamed: true, seen: undefined});
+
 /** Runs the loop that updates the mirror, and tracks how complete and recent the mirror is. */
 export class MirrorFollower {
 	readonly #options: MirrorFollowerOptions;
@@ -641,6 +644,8 @@ export class MirrorFollower {
 			this.#schedule.recordPass(this.scanMs, this.#store.files);
 		this.#isVerified = true;
 		this.#update(mount, {checkedMs, quiet: isUnchanged});
+		// Only `applyChanges` checks link counts.
+		if (scan.linked.size > 0) await this.#applyWithRetries(mount, [...scan.linked].map(toRescan));
 	}
 
 	/**
@@ -706,12 +711,10 @@ export class MirrorFollower {
 	async #applyWithRetries(mount: FollowedMount, changes: readonly ChangedFile[]): Promise<boolean> {
 		const startMs = performance.now();
 		const retried = this.#retries.listDue(new Set(changes.flatMap(change => listPaths(change, this.#index))));
-		// Like a renamed directory, an unreadable one may lack any change below it.
-		const retries = retried.map(path => ({path, file: 0n, directory: 0n, isRenamed: true, seen: undefined}));
 		// During a full scan the tree may fit again.
 		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
 		const apply = async (scan: Scan) => {
-			const isFound = await applyChanges(scan, this.#index, this.#suspects, [...changes, ...retries]);
+			const isFound = await applyChanges(scan, this.#index, this.#suspects, [...changes, ...retried.map(toRescan)]);
 			return {isFound, failed: scan.unreadable};
 		};
 		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});

@@ -20,6 +20,7 @@ import {S_IFDIR, getFileType, decodeStatx} from '../../system/posix/statx.ts';
 import {type PathIndex} from './path-index.ts';
 import {describeEntryState} from './pending-commits.ts';
 import {
+	countLinks,
 	type MirrorMetadata,
 	type FileRecord,
 	getIno,
@@ -147,6 +148,8 @@ export class Scan {
 	changes = 0;
 	/** The paths that could not be read. The mirror retains their previous state. */
 	readonly unreadable = new Set<BytePath>();
+	/** All known paths of the files with several links that were visited, or that have lost a name in the mirror. */
+	readonly linked = new Set<BytePath>();
 	/** The number of names visited, and the total size of their contents. */
 	files = 0;
 	bytes = 0;
@@ -255,6 +258,24 @@ export class Scan {
 	#noteDifference(path: BytePath, isSubtree: boolean): void {
 		this.changes++;
 		this.#options.onDifference?.(path, isSubtree);
+	}
+
+	#noteLinks(statx: Buffer): void {
+		if (countLinks(statx) > 1) for (const path of this.#options.known.get(getIno(statx))) this.linked.add(path);
+	}
+
+	/**
+	 * Call before removing or replacing a name in the mirror. The report of that change omits a file's other names if the
+	 * writer has read a wrong link count (GLUSTER.md G39).
+	 */
+	async #noteLinksBelow(directory: number, name: BytePath): Promise<void> {
+		const record = await readRecordAt(directory, name);
+		if (record === undefined) return;
+		this.#noteLinks(record.statx);
+		if (!isDirectory(record.statx)) return;
+		await this.#withListing(directory, name, async fd => {
+			for (const each of await listNames(fd)) await this.#noteLinksBelow(fd, each);
+		});
 	}
 
 	async #prepareChange(path: BytePath, record: FileRecord | undefined, statx: Buffer): Promise<void> {
@@ -415,6 +436,7 @@ export class Scan {
 				: await this.#syncEntry(directory, name, {statx, fd: found?.fd}, isDeep);
 			if (!isErrno(result)) {
 				this.#options.known.add(result, joinPath(directory.path, name));
+				this.#noteLinks(result);
 				return result;
 			}
 			// The file is gone, but rename(2) may have atomically replaced it with another.
@@ -444,6 +466,7 @@ export class Scan {
 			this.#pendingRemovals.push(joinPath(path, name));
 			return;
 		}
+		await this.#noteLinksBelow(mirror, name);
 		await this.#options.beforeReplacing?.(joinPath(path, name));
 		this.#checkCanContinue();
 		await this.#options.store.remove(mirror, path, name);
@@ -492,6 +515,7 @@ export class Scan {
 	}
 
 	async #put(staged: StagedEntry, {mirror, path}: DirectoryPair, name: BytePath): Promise<void> {
+		await this.#noteLinksBelow(mirror, name);
 		this.#checkCanContinue();
 		try {
 			await this.#options.store.put(staged, mirror, path, name);

@@ -91,6 +91,20 @@ test('updates every link of a file after a link, a write and an unlink', async t
 	await check(['d/f']);
 });
 
+test('updates the other links of a removed or replaced name, although no report names the file', async t => {
+	const {mirror, noteName, apply} = await setUp(t);
+	fs.mkdirSync(mirror.at('tree/sub'), {recursive: true});
+	for (const path of ['removed', 'replaced', 'tree/sub/f']) fs.linkSync(mirror.at('d/f'), mirror.at(path));
+	await mirror.scan();
+	for (const path of ['removed', 'replaced', 'tree']) {
+		fs.rmSync(mirror.at(path), {recursive: true});
+		if (path === 'replaced') mirror.write(path, 'new');
+		noteName(path);
+		await apply();
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource(), path);
+	}
+});
+
 test('needs a full scan only for a change with neither path nor inode number', async t => {
 	const {mirror, suspects, apply} = await setUp(t);
 	mirror.ring.noteFile(1n, null);

@@ -450,6 +450,20 @@ test.serial(
 	},
 );
 
+for (const way of ['a reported change', 'a full scan'])
+	test(`does not serve a link count that includes a hidden name after ${way}, and corrects it without a report`, async t => {
+		const {mirror, follower, report} = await startFollower(t);
+		const hidden = `${mirror.tree}-hidden`;
+		fs.linkSync(mirror.at('d/f'), hidden);
+		if (way === 'a full scan') follower.distrust();
+		else report('d/f');
+		await until('the scan', follower.catchUp('readable'));
+		t.deepEqual(follower.listOutdatedPaths(), ['d/f']);
+		fs.rmSync(hidden);
+		await until('a successful retry', follower.catchUp());
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	});
+
 /** Restarts the follower of a large mirror. The mirrors in `bricks` stand in for the servers' bricks. */
 const restartWithListings = async (
 	t: ExecutionContext,
