@@ -45,7 +45,13 @@ nativeTest(NEEDS, 'repairs contents, attributes, names and mirrors from the majo
 	await readUntilMirrorServes(h2, async () => h2.readFile(`${ROOT}/a/mode`));
 	await waitForMirrored(h2, 'a/mirrored', 'Xight');
 	for (const host of [h1, h3]) await inBrick(host, 'echo right 1<>a/mirrored');
-	await inBrick(h1, 'corrupt a/flipped && chmod 666 a/mode && rm -r a/deleted a/tree');
+	// A change of its attributes makes the mirror read the damaged file, before the later one.
+	await waitForMirrored(h1, 'a/flipped', 'right');
+	await inBrick(h1, 'corrupt a/flipped');
+	await h1.shell(`cd ${ROOT}/a && chmod 600 flipped && echo later >later`);
+	await waitForMirrored(h1, 'a/later', 'later');
+	t.is(await h1.readFile(`${MIRROR}/a/flipped`), 'right\n');
+	await inBrick(h1, 'chmod 666 a/mode && rm -r a/deleted a/tree');
 	await inBrick(h3, 'truncate -s 2 a/short && setfattr -n user.x -v 1 a/xattr');
 	// No mirror scans the internal metadata, so no lookup repairs or spreads these names before the scrub sees them.
 	await inBrick(h2, 'rm -r .hekafs/unused/objects');
@@ -112,8 +118,7 @@ soakTest(
 	async t => {
 		const [cluster, h1, h2, h3] = await getCluster(t);
 		await h1.shell(`mkdir ${ROOT}/b && echo right >${ROOT}/b/file`);
-		// A backup waits for the mirror's queue. A change that is still queued would make the mirror copy the damage.
-		await runHfsConfig(h1, 'backup', '--no-verify', '/srv/intact.tar');
+		await waitForMirrored(h1, 'b/file', 'right');
 		await stopHekafsd(cluster.daemon(h3));
 		await waitForSentinel(h1, 'degraded', true);
 		for (const host of [h1, h2]) await inBrick(host, 'corrupt b/file');

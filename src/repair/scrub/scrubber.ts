@@ -197,6 +197,16 @@ export class Scrubber implements TreeListings {
 		);
 	}
 
+	async readChecksums(path: BytePath): ReturnType<TreeListings['readChecksums']> {
+		const {current, probe} = this.#options.node;
+		if (current?.set === undefined || probe?.kind !== 'seen') return [undefined];
+		const bricks = new RemoteBricks(current.set, this.#send, () => this.#stopping.signal.throwIfAborted());
+		const results = await Promise.allSettled(
+			bricks.servers.map(async server => (probe.view.up.has(server) ? bricks.inspect(server, [path]) : [])),
+		);
+		return results.map(result => (result.status === 'fulfilled' ? result.value[0]?.entry?.crc : undefined));
+	}
+
 	async #runProcess(location: BrickLocation, task: ProcessTask): Promise<object> {
 		const {exitCode, stdout, stderr} = await run(process.execPath, [PROGRAM], {
 			input: JSON.stringify({location, task}),

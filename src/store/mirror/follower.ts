@@ -90,7 +90,13 @@ export const canSkipRescan = (checkedMs: number, scanDueMs: number, nowMs: numbe
 	nowMs <= Math.max(checkedMs + RESUME_WITHIN_MS, scanDueMs);
 
 /** Returns a change that compares a path again. Like a renamed directory, an unreadable one may lack any change below it. */
-const toRescan = (path: BytePath): ChangedFile => ({path, file: 0n, directory: 0n, isRenamed: true, seen: undefined});
+const toRescan = (path: BytePath): ChangedFile => ({
+	path,
+	file: 0n,
+	directory: 0n,
+	isRenamed: true,
+	seen: undefined,
+});
 
 /** Runs the loop that updates the mirror, and tracks how complete and recent the mirror is. */
 export class MirrorFollower {
@@ -477,7 +483,7 @@ export class MirrorFollower {
 		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
-		const {limitBytes, isHealed, onDifference, beforeReplacing} = this.#options;
+		const {limitBytes, isHealed, onDifference, beforeReplacing, listings} = this.#options;
 		const scan = new Scan({
 			root,
 			store: this.#store,
@@ -485,6 +491,7 @@ export class MirrorFollower {
 			isHealed,
 			onDifference,
 			beforeReplacing,
+			listings,
 			known: this.#index,
 			suspects: this.#suspects,
 			onCompare: path => {
@@ -714,7 +721,10 @@ export class MirrorFollower {
 		// During a full scan the tree may fit again.
 		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
 		const apply = async (scan: Scan) => {
-			const isFound = await applyChanges(scan, this.#index, this.#suspects, [...changes, ...retried.map(toRescan)]);
+			const isFound = await applyChanges(scan, this.#index, this.#suspects, [
+				...changes,
+				...retried.map(toRescan),
+			]);
 			return {isFound, failed: scan.unreadable};
 		};
 		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});

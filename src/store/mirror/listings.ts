@@ -20,6 +20,8 @@ export interface TreeListings {
 	 * @throws If the connected servers are no quorum.
 	 */
 	listBricks(extent: 'one' | 'connected'): ReadonlyArray<AsyncIterable<readonly ListedEntry[]>>;
+	/** Returns the CRC-32 of a file on each server; undefined if a server lacks the file or does not respond. */
+	readChecksums(path: BytePath): Promise<ReadonlyArray<number | undefined>>;
 }
 
 /**

@@ -48,6 +48,11 @@ export const isSameVersion = (a: Buffer, b: Buffer): boolean =>
 	a.compare(b, STATX.nlink, STATX.blocks, STATX.nlink, STATX.blocks) === 0 &&
 	a.compare(b, STATX.ctimeSec, STATX_BYTES, STATX.ctimeSec, STATX_BYTES) === 0;
 
+/** Whether two normalized `struct statx` have the same inode number, size and mtime, which suggests the same content. */
+export const looksUnmodified = (a: Buffer, b: Buffer): boolean =>
+	a.compare(b, STATX.ino, STATX.blocks, STATX.ino, STATX.blocks) === 0 &&
+	a.compare(b, STATX.mtimeSec, STATX.rdevMajor, STATX.mtimeSec, STATX.rdevMajor) === 0;
+
 export interface FileRecord {
 	/** As returned by `normalizeStatx`. */
 	readonly statx: Buffer;

@@ -17,6 +17,7 @@ import {
 	splitNames,
 } from '../../system/util/byte-path.ts';
 import {S_IFDIR, getFileType, decodeStatx} from '../../system/posix/statx.ts';
+import {type TreeListings} from './listings.ts';
 import {type PathIndex} from './path-index.ts';
 import {describeEntryState} from './pending-commits.ts';
 import {
@@ -26,6 +27,7 @@ import {
 	getIno,
 	isSameVersion,
 	getSize,
+	looksUnmodified,
 	MIRROR_TREE_NAME,
 } from './record.ts';
 import {
@@ -93,6 +95,8 @@ export interface ScanOptions {
 	readonly beforeReplacing?: ((path: BytePath) => Promise<void>) | undefined;
 	/** Called with the root directory's attributes whenever the scan writes them to the mirror. */
 	readonly onRootMirrored?: (statx: Buffer) => void;
+	/** Default: every content that is read is trusted. */
+	readonly listings?: Pick<TreeListings, 'readChecksums'> | undefined;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
 	readonly verifies?: boolean;
 	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
@@ -261,7 +265,8 @@ export class Scan {
 	}
 
 	#noteLinks(statx: Buffer): void {
-		if (countLinks(statx) > 1) for (const path of this.#options.known.get(getIno(statx))) this.linked.add(path);
+		if (countLinks(statx) > 1)
+			for (const path of this.#options.known.get(getIno(statx))) this.linked.add(path);
 	}
 
 	/**
@@ -620,6 +625,8 @@ export class Scan {
 			};
 			const read = await readEntry(directory.source, name, statx, sink, entry.fd);
 			if (isErrno(read)) return read;
+			if (record !== undefined && (await this.#mayBeDamaged(joinPath(directory.path, name), record, read)))
+				return Errno.EIO;
 			await setRecord(staged.fd, read);
 			await this.#sync(staged);
 			await this.#prepareChange(joinPath(directory.path, name), record, read.statx);
@@ -628,6 +635,18 @@ export class Scan {
 			this.bytes += staged.length;
 			return read.statx;
 		});
+	}
+
+	/**
+	 * New content with the old size and mtime is from a writer that has restored the mtime, or from a damaged replica
+	 * (GLUSTER.md G33). It replaces the mirror's checksum only if no server has other content. If not even the ctime has
+	 * changed, all servers must confirm it.
+	 */
+	async #mayBeDamaged(path: BytePath, record: FileRecord, read: FileRecord): Promise<boolean> {
+		if (read.crc === record.crc || !looksUnmodified(record.statx, read.statx)) return false;
+		const checksums = (await this.#options.listings?.readChecksums(path)) ?? [];
+		const needsAll = isSameVersion(record.statx, read.statx);
+		return checksums.some(crc => (crc === undefined ? needsAll : crc !== read.crc));
 	}
 
 	/** Enforces the size limit. The mirror may exceed it while removals are pending, so the mount's size decides. */

@@ -1,8 +1,12 @@
 /** Changes reach the mirror without a full scan, even if their paths are outdated or their attributes unchanged. */
 import * as fs from 'node:fs';
+import {crc32} from 'node:zlib';
 import test, {type ExecutionContext} from 'ava';
 import {applyChanges} from '../../../../src/store/mirror/apply-changes.ts';
 import {type NameReport} from '../../../../src/store/mirror/dirty-queue.ts';
+import {type FileRecord} from '../../../../src/store/mirror/record.ts';
+import {setRecord} from '../../../../src/store/mirror/store.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {countDescriptors} from '../../../support/descriptors.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 
@@ -127,6 +131,27 @@ test('the index forgets an inode only after a complete pass without it', async t
 	index.endPass();
 	t.deepEqual([index.get(file).join(), index.get(directory).join()], ['', 'd']);
 });
+
+const [MIRRORED, READ] = [crc32('old'), crc32('one')];
+for (const [situation, checksums, isChmod, expected] of [
+	['all servers have it', [READ, READ, READ], false, 'one'],
+	['a server has other content', [READ, MIRRORED, MIRRORED], true, 'old'],
+	['a server is down and the ctime is the same', [READ, READ, undefined], false, 'old'],
+	['a server is down and the ctime is new', [READ, READ, undefined], true, 'one'],
+] as const)
+	test(`${expected === 'old' ? 'refuses' : 'mirrors'} new content with the old size and mtime if ${situation}`, async t => {
+		const {mirror, diverge} = await setUp(t);
+		diverge();
+		await using file = await fs.promises.open(mirror.onDisk('d/f'));
+		await setRecord(file.fd, {...(mirror.view.lookUp(assumeBytePath('d/f')) as FileRecord), crc: MIRRORED});
+		if (isChmod) fs.chmodSync(mirror.at('d/f'), 0o700);
+		const {unreadable} = await mirror.scan({
+			suspects: new Set([mirror.inoAt('d/f')]),
+			listings: {readChecksums: async () => Promise.resolve(checksums)},
+		});
+		t.is(mirror.read('d/f'), expected);
+		t.is(unreadable.size, Number(expected === 'old'));
+	});
 
 test('content that a client has read replaces the mirrored one only if the attributes have changed', async t => {
 	const {mirror, apply, diverge} = await setUp(t);

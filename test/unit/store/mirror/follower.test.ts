@@ -481,7 +481,13 @@ const restartWithListings = async (
 		for await (const page of list(brick)) yield page.map(([path, digest]) => [path, digest] as const);
 	}
 	const listBricks = (extent: string) => bricks.slice(0, extent === 'one' ? 1 : 2).map(listBrick);
-	const follower = mirror.follower({listings: {listMirror: verifies => list(mirror, verifies), listBricks}});
+	const follower = mirror.follower({
+		listings: {
+			listMirror: verifies => list(mirror, verifies),
+			listBricks,
+			readChecksums: async () => Promise.resolve([]),
+		},
+	});
 	follower.follow({path: mirror.tree}, FILESYSTEM);
 	await until('the first scan', follower.catchUp());
 	return {mirror, follower};
