@@ -8,7 +8,7 @@ import {type DoubleName} from './former-name-proof.ts';
 /** Maximum number of links tracked; the oldest are evicted. */
 const LINKS_MAX = 8192;
 
-/** A successful unlink(2), after which the file `ino` still had a name. */
+/** A successful removal, after which the file `ino` may still have had a name. */
 export interface RemovedLink {
 	readonly name: BytePath;
 	readonly ino: string;
@@ -22,9 +22,10 @@ export class RemovedLinkTracker {
 	/** Applies records. A later link or rename to the name cancels its removal. */
 	apply(records: readonly JournalRecord[]): void {
 		for (const record of records) {
-			const {operation, errno, to, after, timeMs} = record;
-			// The record of a file's last link has its attributes.
-			const lost = operation === 'unlink' && after === null ? getLostName(record) : undefined;
+			const {operation, errno, to, after, timeMs, transaction} = record;
+			// The record of a file's last link has its attributes. In a transaction, every record has them.
+			const mayHaveLinks = after === null || transaction !== undefined;
+			const lost = operation === 'unlink' && mayHaveLinks ? getLostName(record) : undefined;
 			const name = to === null ? lost?.name : toBytePath(to);
 			if (errno !== 0 || name === undefined || (this.#links.get(name)?.timeMs ?? 0) > timeMs) continue;
 			this.#links.delete(name);

@@ -154,6 +154,27 @@ test('removes resurrected hard links, except for the last link', async t => {
 	t.deepEqual(await runCleaner(['a', 'f'], [journal], [], false), ['a', 'f'], 'without a heal');
 });
 
+test('removes the resurrected hard links that a transaction had removed', async t => {
+	const transaction = {
+		id: '0'.repeat(12),
+		verb: 'apply',
+		top: '',
+		author: 'root@h1',
+		message: '',
+		changes: 2,
+		beforeMs: 1,
+	};
+	const journal = ['a', 'b'].map((path, i) =>
+		at(2 + i, {
+			operation: 'unlink',
+			path: Buffer.from(path),
+			inodes: [null, DIRECTORY.ino, null],
+			transaction,
+		}),
+	);
+	t.deepEqual(await runCleaner(['a', 'b', 'f'], [journal]), ['f']);
+});
+
 test('retains a removed hard link that a user may have created again', async t => {
 	const linked = at(3, named('link', 'f', 'a'));
 	for (const [title, journals] of Object.entries({
