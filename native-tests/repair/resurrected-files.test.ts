@@ -5,6 +5,7 @@
 import {ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {inBrick} from '../support/cluster/scrub.ts';
 import {killAndRestart} from '../support/cluster/replacing.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -62,6 +63,9 @@ nativeTest(NEEDS, 'link counts are right once a writer that missed a server is h
 	await inDirectory(writer, 'touch unlinked former copied && ln unlinked link && ln copied tree/');
 	await writer.cut(server);
 	await waitForSentinel(writer, 'degraded', true);
+	// GlusterFS may remove the heal's hidden links before the writer is healthy, but it ignores this name.
+	for (const host of hosts.slice(0, 3))
+		await inBrick(host, 'ln counts/unlinked "$(echo .glusterfs-anonymous-inode-*)/hidden"');
 	await inDirectory(writer, 'rm -r link tree && mv former renamed');
 	await cluster.lab.healNet();
 	await waitForSentinel(writer, 'healthy', true);
