@@ -155,9 +155,8 @@ soakTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async
 
 /** Commands that remove `a.json` and then write invalid content to a new file. */
 const DEPLOYMENTS = [
-	// Unless it converts line endings, git replaces the file twice, and a hook may rightly start in between
-	// (findings/git-checkout-ignores-second-close-error.sh).
-	'git --git-dir /run/new/.git -c core.autocrlf=true checkout -f -- a.json',
+	// git replaces the file twice (findings/git-checkout-ignores-second-close-error.sh).
+	'git --git-dir /run/new/.git checkout -f',
 	'install /run/new/a.json .',
 	'install --backup /run/new/a.json .',
 	...bySize({
@@ -183,21 +182,11 @@ soakTest(NEEDS, 'a rejected replacement restores the removed file on all nodes b
 		await waitFor(async () => (await host.hfs(['plugins'])).stdout.includes('syntax.mjs'), {
 			what: 'the validator is loaded',
 		});
-		await installProbe(
-			host,
-			'd/*.json d/marker-*',
-			`echo read; cat d/a.json; stat -c %i d/a.json; grep -ao 'marker-.'`,
-		);
+		await installProbe(host, 'd/*.json', 'echo read; cat d/a.json; stat -c %i d/a.json');
 	}
-	// A restoration has several steps, and can cause two runs. The next deployment must overlap neither, so wait for
-	// the run that an atomic change after the restoration causes.
-	let markers = 0;
 	const waitForHooks = async (): Promise<void> => {
-		const line = `read 1 ${(await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim()}`;
-		for (const host of [h1, h2]) await waitForLastRun(host, line);
-		const marker = `marker-${markers++}`;
-		await h1.shell(`mkdir ${ROOT}/d/${marker}`);
-		for (const host of [h1, h2]) await waitForLastRun(host, `${line} ${marker}`);
+		const ino = (await h1.shell(`stat -c %i ${ROOT}/d/a.json`)).trim();
+		for (const host of [h1, h2]) await waitForLastRun(host, `read 1 ${ino}`);
 	};
 	const deploy = async (command: string, reader = h2): Promise<void> => {
 		const describe = `cd ${ROOT}/d; cat a.json; stat -c '%u:%g %a %Y' a.json; getfattr --only-values -n user.a a.json`;
@@ -217,7 +206,6 @@ soakTest(NEEDS, 'a rejected replacement restores the removed file on all nodes b
 			(await readRuns(host)).filter(line => /^read(?! 1 )/.test(line)),
 			[],
 		);
-	await deploy('git --git-dir /run/new/.git checkout -f');
 	const log = (await h2.hfs(['log', '--path', 'd/a.json'])).stdout;
 	t.regex(log, /git.* rejected by syntax\.mjs\n(.*\n)?.*hekafsd.* create d\/a\.json/);
 	await h2.powerOff();

@@ -1,4 +1,5 @@
 /** Finds the files that hooks' patterns match, through symbolic links as well. Performs no I/O of its own. */
+import {isDeepStrictEqual} from 'node:util';
 import {isRetryable} from '../../store/journal/ports.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT} from '../../system/posix/statx.ts';
 import {
@@ -31,15 +32,21 @@ export interface HookTree {
 	readonly mountpoint: string;
 	list(path: BytePath): Promise<readonly HookTreeEntry[] | null>;
 	lookUp(path: BytePath): Promise<HookTreeEntry | null>;
-	/** Returns the target of a link, or a digest of a regular file. */
+	/** Returns the target of a link, or a digest of a regular file; null if the file is large or no longer has its size. */
 	summarize(file: HookTreeFile): Promise<string | null>;
+}
+
+/** A file to which a matching path resolves. */
+interface MatchedFile extends HookTreeFile {
+	/** From `HookTree.summarize`. */
+	readonly digest: string | null;
 }
 
 /** The result of `scanTree`. */
 export interface HookTreeScan {
 	readonly stamps: FileStamps;
 	/** By matching path: the file to which the path resolves, if any. */
-	readonly files: ReadonlyMap<BytePath, HookTreeFile>;
+	readonly files: ReadonlyMap<BytePath, MatchedFile>;
 	/** The links, their targets and the directories behind them. A change at or directly below one can affect a match. */
 	readonly linked: ReadonlySet<BytePath>;
 	/** The path from which on links were not followed, because they lead to too many names. */
@@ -85,7 +92,7 @@ const parsePattern = ([first, ...rest]: readonly string[]): Component | undefine
 
 class HookTreeScanner implements HookTreeScan {
 	readonly stamps = new Map<BytePath, string>();
-	readonly files = new Map<BytePath, HookTreeFile>();
+	readonly files = new Map<BytePath, MatchedFile>();
 	readonly linked = new Set<BytePath>();
 	overflow: BytePath | undefined;
 	readonly #tree: HookTree;
@@ -137,9 +144,9 @@ class HookTreeScanner implements HookTreeScan {
 	async #addMatch(path: BytePath, entry: HookTreeFile, file: HookTreeFile | undefined): Promise<void> {
 		if (path === entry.path && !this.stamps.has(path)) this.#directMatches++;
 		const target = hasType(entry, S_IFLNK) ? file?.stamp : undefined;
-		const digest = file && (await this.#tree.summarize(file));
+		const digest = file === undefined ? null : await this.#tree.summarize(file);
 		this.stamps.set(path, [entry.stamp, target, digest].filter(Boolean).join(' '));
-		if (file !== undefined) this.files.set(path, file);
+		if (file !== undefined) this.files.set(path, {...file, digest});
 		if (this.#directMatches > SCAN_MAX_FILES)
 			throw new Error(`the patterns match more than ${SCAN_MAX_FILES} files`);
 	}
@@ -187,17 +194,26 @@ export const scanTree = async (patterns: readonly string[], tree: HookTree): Pro
 
 /** The longest time for which replacements delay a hook, in milliseconds. */
 export const REPLACEMENT_WAIT_MS = 30_000;
-/** A file that is missing for this long was removed, not replaced. */
-const MISSING_WAIT_MS = 3000;
+/** A program that has left a file missing or restored for this long is taken to have finished. */
+const NEXT_STEP_WAIT_MS = 3000;
+
+/** A replacement that may be in progress. */
+interface Replacement {
+	/** The digest of the replaced file. */
+	readonly formerDigest: string | null;
+	/** The last state of the path, and when it was first seen. */
+	file: MatchedFile | undefined;
+	sinceMs: number;
+}
 
 /**
  * Recognizes validated files that a process on any node may be replacing. Such a file is first missing, and then empty
- * until its content is accepted or its predecessor is restored.
+ * until its content is accepted or its predecessor is restored. Only new content ends a replacement at once, because a
+ * restoration has several steps, and a program may try again after it (findings/git-checkout-ignores-second-close-error.sh).
  */
 export class ReplacementDetector {
 	#previous: HookTreeScan['files'] = new Map();
-	/** By path: the inode of the empty file, if there is one, and when it was first seen. */
-	#pending = new Map<BytePath, {readonly ino: string | undefined; readonly sinceMs: number}>();
+	readonly #pending = new Map<BytePath, Replacement>();
 
 	/**
 	 * Compares a scan with the earlier ones.
@@ -209,15 +225,21 @@ export class ReplacementDetector {
 		isValidated: (path: string) => boolean,
 		nowMs: number,
 	): readonly BytePath[] {
-		for (const [path, before] of this.#previous)
-			if (before.size > 0 && files.get(path)?.ino !== before.ino && isValidated(decodePath(before.path)))
-				this.#pending.set(path, {ino: before.ino, sinceMs: nowMs});
-		this.#previous = files;
-		for (const [path, {ino, sinceMs}] of this.#pending) {
+		for (const [path, before] of this.#previous) {
 			const file = files.get(path);
-			if (file !== undefined && file.size > 0) this.#pending.delete(path);
-			else if (file?.ino !== ino) this.#pending.set(path, {ino: file?.ino, sinceMs: nowMs});
-			else if (nowMs - sinceMs >= (file ? REPLACEMENT_WAIT_MS : MISSING_WAIT_MS)) this.#pending.delete(path);
+			// A file that is removed between the listing and the read has no digest.
+			const isGone = file?.ino !== before.ino || (file.digest === null && before.digest !== null);
+			if (isGone && before.size > 0 && !this.#pending.has(path) && isValidated(decodePath(before.path)))
+				this.#pending.set(path, {formerDigest: before.digest, file, sinceMs: nowMs});
+		}
+		this.#previous = files;
+		for (const [path, pending] of this.#pending) {
+			const file = files.get(path);
+			if (!isDeepStrictEqual(file, pending.file)) Object.assign(pending, {file, sinceMs: nowMs});
+			const isAccepted =
+				file !== undefined && file.size > 0 && file.digest !== null && file.digest !== pending.formerDigest;
+			const waitMs = file?.size === 0 ? REPLACEMENT_WAIT_MS : NEXT_STEP_WAIT_MS;
+			if (isAccepted || nowMs - pending.sinceMs >= waitMs) this.#pending.delete(path);
 		}
 		return [...this.#pending.keys()];
 	}

@@ -46,7 +46,7 @@ export class HookTreeReader {
 				const [type, path] = [file.mode & S_IFMT, pathToBytes(file.path)];
 				if (type === S_IFLNK) return this.#readCached(file, async () => calls.readlink(path));
 				if (type !== S_IFREG || file.size > DIGEST_MAX_BYTES) return null;
-				return this.#readCached(file, async () => calls.digest(path, DIGEST_MAX_BYTES));
+				return this.#readCached(file, async () => calls.digest(path, file.size));
 			},
 		};
 	}

@@ -468,14 +468,14 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Returns a file's SHA-256 in base64; null if it does not exist. Follows no symbolic links.
-	 * @throws As `read`.
+	 * Returns a file's SHA-256 in base64; null if it does not exist or has fewer bytes than `size`. Follows no symbolic links.
+	 * @throws As `read`, with `size` as the limit.
 	 */
-	async digest(path: Uint8Array, maxBytes: number): Promise<string | null> {
+	async digest(path: Uint8Array, size: number): Promise<string | null> {
 		const content = await this.#beneath(path, READING, async fd =>
-			readToEnd(fd, maxBytes, Buffer.from(path).toString()),
+			readToEnd(fd, size, Buffer.from(path).toString()),
 		);
-		return content && createHash('sha256').update(content).digest('base64');
+		return content?.length === size ? createHash('sha256').update(content).digest('base64') : null;
 	}
 
 	async #describeEntry(directory: number, name: Uint8Array): Promise<BackingDirent | null> {

@@ -1,5 +1,5 @@
 /** The hook schedule on a simulated clock (delays, batching, retries), and the scan of matching files. */
-import test from 'ava';
+import test, {type ExecutionContext} from 'ava';
 import {
 	assumeBytePath,
 	type BytePath,
@@ -310,30 +310,66 @@ test('scan enters each link of a directory loop once', async t => {
 	t.true((await scanStamps(['**/*.cfg', 'l7/l7/*.cfg'], looped)).has(assumeBytePath('l7/l7/a.cfg')));
 });
 
-test('hooks wait briefly for a missing validated file, and longer for an empty replacement', t => {
+/** The time of a scan, the file that it finds, and whether hooks must wait then. */
+type ReplacementStep = readonly [
+	nowMs: number,
+	file: readonly [ino: string, content: string | null, stamp?: string] | undefined,
+	waits: boolean,
+];
+
+const checkReplacement = (t: ExecutionContext, steps: readonly ReplacementStep[]): void => {
 	const path = assumeBytePath('a');
 	for (const isValidated of [true, false]) {
 		const detector = new ReplacementDetector();
-		for (const [nowMs, ino, size, waits] of [
-			[0, 'a', 1, false],
-			[1, undefined, 0, true],
-			[2, 'b', 0, true],
-			[20_000, 'b', 0, true],
-			[20_001, undefined, 0, true],
-			[20_002, 'c', 1, false],
-			[30_000, undefined, 0, true],
-			[33_000, undefined, 0, false],
-			[40_000, 'd', 1, false],
-			[50_000, 'e', 0, true],
-			[80_000, 'e', 0, false],
-		] as const) {
-			const found =
-				ino === undefined ? [] : [{path, name: pathToBytes(path), ino, size, mode: S_IFREG, stamp: ''}];
-			const replaced = detector.update(new Map(found.map(file => [path, file])), () => isValidated, nowMs);
+		for (const [nowMs, file, waits] of steps) {
+			const [ino = '', digest = null, stamp = ''] = file ?? [];
+			const found = {
+				path,
+				name: pathToBytes(path),
+				ino,
+				size: digest?.length ?? 1,
+				mode: S_IFREG,
+				stamp,
+				digest,
+			};
+			const replaced = detector.update(new Map(file && [[path, found]]), () => isValidated, nowMs);
 			t.is(replaced.length > 0, waits && isValidated, String(nowMs));
 		}
 	}
-});
+};
+
+test(
+	'hooks wait briefly for a missing validated file, and longer for an empty replacement',
+	checkReplacement,
+	[
+		[0, ['a', 'one'], false],
+		[1, undefined, true],
+		[2, ['b', ''], true],
+		[20_000, ['b', ''], true],
+		[20_001, undefined, true],
+		[20_002, ['c', 'two'], false],
+		[30_000, undefined, true],
+		[33_000, undefined, false],
+		[40_000, ['d', 'three'], false],
+		[50_000, ['e', ''], true],
+		[80_000, ['e', ''], false],
+	],
+);
+
+test('hooks wait until a restored file has stayed unchanged, but not for new content', checkReplacement, [
+	[0, ['a', 'old'], false],
+	[1, ['b', 'old'], true],
+	[2000, ['b', 'old', 'with its mtime'], true],
+	[4000, ['b', 'old', 'with its mtime'], true],
+	// The second attempt removes the file during a scan.
+	[4500, ['b', null, 'with its mtime'], true],
+	[6000, ['c', 'old'], true],
+	[9000, ['c', 'old'], false],
+	[10_000, ['c', 'old', 'after chmod'], false],
+	[11_000, ['c', null, 'after chmod'], true],
+	[11_001, ['d', 'new'], false],
+	[12_000, ['e', 'newer'], false],
+]);
 
 test('scan follows a link on each route that a pattern without a globstar takes', async t => {
 	const links = {'on/a': '../app', 'on/b': '../app', 'app/current': 'v1'};
