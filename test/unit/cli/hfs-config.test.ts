@@ -7,6 +7,7 @@ import {dirname, join} from 'node:path';
 import {createInterface} from 'node:readline';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
+import pLimit from 'p-limit';
 import {EXIT, HekafsError} from '../../../src/system/errors.ts';
 import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {buildCliModel} from '../../../src/cli/manual/pages.ts';
@@ -27,12 +28,21 @@ interface Outcome {
 	readonly err: string;
 }
 
+/** Dozens of programs at once would starve the other tests of this process, whose servers have timeouts. */
+const limit = pLimit(2);
+
 const runIn = async (cwd: string, ...args: string[]): Promise<Outcome> =>
-	await new Promise(resolve => {
-		const child = execFile(process.execPath, [PROGRAM, ...args], {cwd, timeout: 60_000}, (_error, out, err) =>
-			resolve({code: child.exitCode ?? -1, out, err}),
-		);
-	});
+	limit(
+		async () =>
+			new Promise<Outcome>(resolve => {
+				const child = execFile(
+					process.execPath,
+					[PROGRAM, ...args],
+					{cwd, timeout: 60_000},
+					(_error, out, err) => resolve({code: child.exitCode ?? -1, out, err}),
+				);
+			}),
+	);
 const run = async (...args: string[]): Promise<Outcome> => await runIn('/', ...args);
 
 const runFlag = (node: HttpNode): string[] => ['--run', dirname(node.socketPath)];
@@ -208,9 +218,9 @@ test('each command has help with an example, and takes --json', async t => {
 	const commands = listLeafCommands(buildCliModel()).map(([words]) => words);
 	for (const name of ['serve', 'retire', 'init', 'volfile', 'status', 'plan', 'heal', 'verify', 'remount'])
 		t.true(commands.some(words => words.join(' ') === name));
-	for (const words of commands) {
-		const name = words.join(' ');
-		const {code, out} = await run(...words, '--help');
+	const helps = await Promise.all(commands.map(async words => run(...words, '--help')));
+	for (const [i, {code, out}] of helps.entries()) {
+		const name = commands[i]!.join(' ');
 		t.is(code, 0, name);
 		t.regex(out, new RegExp(`^Examples?: .*\\n  .*hfs_config (--\\S+ \\S+ )?${name}`, 'm'), name);
 		t.regex(out, /^ {2}--json /m, name);
