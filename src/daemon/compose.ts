@@ -21,7 +21,7 @@ import {systemClock} from '../heal/ports.ts';
 import {type Reloader} from '../cluster/api/control-handlers.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../cluster/api/peer-client.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
-import {ClientSockets} from '../gluster/client-sockets.ts';
+import {listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
 import {steadyMs} from '../system/util/steady-clock.ts';
 import {createGateBuffer, Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -77,7 +77,7 @@ export class Components {
 			port: settings.peerPort,
 		});
 		const node = (this.node = new ControllerState(self, {
-			gate: new Gate(createGateBuffer(), steadyMs, new ClientSockets()),
+			gate: new Gate(createGateBuffer(), steadyMs, listSocketDescriptors),
 			stateStore,
 			mounts: gluster,
 			bricks: gluster,

@@ -151,15 +151,18 @@ export const resolveGfid = async (directory: string, gfid: string): Promise<Inde
 };
 
 /**
- * Yields the gfid handle of every file and directory of a brick.
+ * Yields every file and directory of a brick that has a gfid handle.
  * @throws The system error.
  */
-export const readHandles = async function* (brick: string): AsyncGenerator<Omit<IndexedFile, 'isDirectory'>> {
+export const readHandles = async function* (brick: string): AsyncGenerator<IndexedFile> {
 	const listLevel = async (path: string): Promise<string[]> =>
 		(await readdir(path)).filter(name => /^[0-9a-f]{2}$/.test(name)).map(name => join(path, name));
 	for (const first of await listLevel(join(brick, GLUSTERFS_DIRECTORY)))
 		for (const second of await listLevel(first))
-			for (const gfid of await readdir(second)) if (GFID.test(gfid)) yield {gfid, path: join(second, gfid)};
+			for (const gfid of await readdir(second)) {
+				const file = GFID.test(gfid) ? await resolveGfid(brick, gfid) : undefined;
+				if (file !== undefined) yield file;
+			}
 };
 
 /** `xattrop` lists files for which this brick may blame others; `dirty` lists files with an unfinished transaction. */

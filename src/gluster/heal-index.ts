@@ -66,10 +66,18 @@ export const rebuildIndex = async (brick: string, clientNames: readonly string[]
 			if (!hasErrorCode(error, 'EEXIST')) throw error;
 		});
 	};
-	// Files are reached by their handles, which a rename does not change. A directory's handle is only a symbolic link.
+	// Handles, unlike names, do not change with a rename during the walk.
+	let isTooDeep = false;
 	for await (const {gfid, path} of readHandles(brick))
-		if ((await readBlame(path, omitted)).size > 0) await add(gfid);
-	for await (const {path} of walkDirectories(brick)) {
+		try {
+			if ((await readBlame(path, omitted)).size > 0) await add(gfid);
+		} catch (error) {
+			// A directory's handle is a chain of symbolic links, of which Linux follows at most 40.
+			if (!hasErrorCode(error, 'ELOOP')) throw error;
+			isTooDeep = true;
+		}
+	if (!isTooDeep) return;
+	for await (const {path} of walkDirectories(brick, {strict: true})) {
 		const gfid = (await readBlame(path, omitted)).size > 0 ? await readGfid(path) : undefined;
 		if (gfid != null) await add(gfid);
 	}

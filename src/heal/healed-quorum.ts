@@ -2,11 +2,17 @@
 import {describeErrorInline, getErrorCode} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {isSameServers, judgeReplicas} from '../membership/replica-status.ts';
-import {computeSetId, hasQuorum} from '../membership/server-set.ts';
+import {computeSetId} from '../membership/server-set.ts';
 import {type ControllerState} from './controller-state.ts';
 import {isClean} from './heal-counter.ts';
 import {type HealSummary} from './ports.ts';
 import {type Connections, type ReplicaAnswer, ReplicaSynchronizer} from './replica-sync.ts';
+
+/**
+ * Whether the rule applies. It needs no enforcement while all servers are connected, or a single one is a quorum. With
+ * more than three servers, a brick that a partial heal has filled would not know which names an omitted server lacks.
+ */
+const isTwoOfThree = ({set, up}: Connections): boolean => set.servers.length === 3 && up.size === 2;
 
 /**
  * A brick counts as healed from the last count of zero heals until it is disconnected, so a failure in a healed cluster
@@ -28,23 +34,19 @@ export class HealedQuorum {
 		this.replica = new ReplicaSynchronizer(node);
 	}
 
-	/**
-	 * The connected servers that may lack changes, if the others are no quorum; otherwise none. While all servers are
-	 * connected, no server misses a write, so that a heal that is stuck does not stop writes.
-	 */
+	/** The connected servers that may lack changes, if the others are no quorum; otherwise none. */
 	get lagging(): readonly NodeUuid[] {
-		if (this.#connections === undefined) return [];
-		const {set, up} = this.#connections;
-		// A single brick that is a quorum has taken part in every write.
-		if (up.size === set.servers.length || up.size === 1 || hasQuorum(set, this.#healed)) return [];
-		return [...up].filter(uuid => !this.#healed.has(uuid));
+		const connections = this.#connections;
+		if (connections === undefined || !isTwoOfThree(connections)) return [];
+		return [...connections.up].filter(uuid => !this.#healed.has(uuid));
 	}
 
 	/** Whether two connected bricks may only seem to be in split brain, because one has yet to drop its obsolete blame. */
 	get mayHaveObsoleteBlame(): boolean {
 		const connections = this.#connections;
-		if (connections === undefined || connections.up.size === connections.set.servers.length) return false;
-		return !this.replica.isBlameCurrent(connections);
+		return (
+			connections !== undefined && isTwoOfThree(connections) && !this.replica.isBlameCurrent(connections)
+		);
 	}
 
 	/**
@@ -102,10 +104,9 @@ export class HealedQuorum {
 		const ask = async (): Promise<readonly ReplicaAnswer[]> =>
 			Promise.all([...up].map(async server => this.#ask(server, connections)));
 		await this.replica.inspect(connections);
-		if (!hasQuorum(set, up)) return true;
 		if (up.size === set.servers.length)
 			return this.replica.finish(connections, heals !== undefined && isClean(heals), ask);
-		if (up.size === 1) return true;
+		if (!isTwoOfThree(connections)) return true;
 		const answers = await ask();
 		if (connections !== this.#connections) return false;
 		const statuses = answers.filter(answer => typeof answer === 'object');
@@ -116,10 +117,8 @@ export class HealedQuorum {
 		const isProved = isComplete && (statuses.length === up.size || isCountedClean);
 		this.#healed = new Set([...(isProved ? up : this.#healed)].filter(uuid => !lagging.has(uuid)));
 		const isSynchronized = await this.replica.synchronize(connections, answers, heals);
-		// A server that still reaches all servers may notice a failure later than this node.
-		return (
-			isSynchronized && isProved && lagging.size === 0 && statuses.every(each => isSameServers(each.up, up))
-		);
+		// If a server has yet to notice the failure, the next count of pending heals causes another poll.
+		return isSynchronized && isProved && lagging.size === 0;
 	}
 
 	async #ask(server: NodeUuid, {set}: Connections): Promise<ReplicaAnswer> {

@@ -11,6 +11,7 @@ import {HekafsError} from '../system/errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
 	isSameServers,
+	NO_SYNC_RECORD,
 	type ReplicaRequest,
 	type ReplicaStatus,
 	type SyncRecord,
@@ -32,7 +33,7 @@ export interface Connections {
 export type ReplicaAnswer = ReplicaStatus | 'unreachable' | 'refused';
 
 const findNewest = (statuses: readonly ReplicaStatus[]): SyncRecord =>
-	statuses.map(({record}) => record).reduce((newest, each) => (each.term > newest.term ? each : newest));
+	statuses.reduce((newest, {record}) => (record.term > newest.term ? record : newest), NO_SYNC_RECORD);
 
 /** A config server's part in `HealedQuorum`. On other nodes, every method returns at once. Methods throw as `BrickPort` does. */
 export class ReplicaSynchronizer {
@@ -40,6 +41,9 @@ export class ReplicaSynchronizer {
 	#inspected: {readonly connections: Connections; readonly blamed: readonly NodeUuid[]} | undefined;
 	/** The blame that the brick had while it was out of service. Blame that is added later is never dropped. */
 	#earlierBlame: BlameSnapshot | undefined;
+	/** The servers for which a record has proved that blame obsolete. It is dropped once no full heal can run. */
+	#obsolete: {readonly blame: BlameSnapshot; readonly servers: readonly NodeUuid[]} | undefined;
+	#adoptedFor: Connections | undefined;
 	#blameCurrentFor: Connections | undefined;
 	#isHealing = false;
 	/** Counts the requests to mark the index, so that a mark that is renewed during a rebuild stays. */
@@ -106,6 +110,7 @@ export class ReplicaSynchronizer {
 		if (!isInService) this.#earlierBlame ??= await ports.bricks.snapshotBlame(directory, set);
 		const isPartial = isInService && up.size < set.servers.length;
 		const others = [...up].filter(uuid => uuid !== self);
+		if (isPartial) await this.#dropObsoleteBlame(others);
 		this.#inspected = {
 			connections,
 			blamed: isPartial ? await ports.bricks.findBlamed(directory, others) : [],
@@ -160,18 +165,23 @@ export class ReplicaSynchronizer {
 	 * @returns Whether nothing is left to do.
 	 */
 	async finish(
-		{set, up}: Connections,
+		connections: Connections,
 		isHealed: boolean,
 		ask: () => Promise<readonly ReplicaAnswer[]>,
 	): Promise<boolean> {
 		const {bricks} = this.#node.ports;
+		const {set, up} = connections;
 		const directory = this.#findBrick(set);
 		if (directory === undefined) return true;
-		if (!isHealed && (await bricks.isIndexComplete(directory, set))) return false;
+		if (!isHealed && this.#adoptedFor === connections && (await bricks.isIndexComplete(directory, set)))
+			return false;
 		const answers = await ask();
-		if (!(await this.#completeIndex(directory, set, answers)) || !isHealed) return false;
-		this.#earlierBlame = undefined;
 		const newest = findNewest(answers.filter(answer => typeof answer === 'object'));
+		// At once: after a restart, the record would also void the blame that this brick gets from now on.
+		await this.#adoptRecord(directory, connections, newest);
+		if (!answers.includes('unreachable')) this.#adoptedFor = connections;
+		if (!(await this.#completeIndex(directory, set, answers)) || !isHealed) return false;
+		this.#obsolete = undefined;
 		const record = newest.servers.length === up.size ? newest : {term: newest.term + 1, servers: [...up]};
 		if (newest.term > 0 && (await bricks.readSyncRecord(directory, set)).term < record.term)
 			await bricks.writeSyncRecord(directory, set, record);
@@ -184,19 +194,26 @@ export class ReplicaSynchronizer {
 		return isServing ? node.state?.brick?.directory : undefined;
 	}
 
-	/** Persists a later record of other servers, after dropping the blame that it proves obsolete. */
+	/** Persists a later record of other servers, after noting the blame that it proves obsolete. */
 	async #adoptRecord(directory: string, connections: Connections, record: SyncRecord): Promise<void> {
 		const {self, ports} = this.#node;
-		const {set, up} = connections;
-		if (record.term > (await ports.bricks.readSyncRecord(directory, set)).term) {
-			const healed = record.servers.includes(self) ? [] : record.servers.filter(uuid => up.has(uuid));
-			const dropped = (await this.#earlierBlame?.drop(healed)) ?? 0;
-			if (dropped > 0)
-				ports.log(`heal: dropped the pending heals that other servers have completed meanwhile: ${dropped}`);
+		const blame = this.#earlierBlame;
+		if (record.term > (await ports.bricks.readSyncRecord(directory, connections.set)).term) {
+			if (blame !== undefined && !record.servers.includes(self))
+				this.#obsolete = {blame, servers: record.servers};
 			await this.inspect(connections);
-			await ports.bricks.writeSyncRecord(directory, set, record);
+			await ports.bricks.writeSyncRecord(directory, connections.set, record);
 		}
 		this.#earlierBlame = undefined;
+	}
+
+	async #dropObsoleteBlame(connected: readonly NodeUuid[]): Promise<void> {
+		if (this.#obsolete === undefined) return;
+		const {blame, servers} = this.#obsolete;
+		const dropped = await blame.drop(servers.filter(uuid => connected.includes(uuid)));
+		this.#obsolete = undefined;
+		if (dropped > 0)
+			this.#node.ports.log(`heal: dropped the pending heals that other servers have completed: ${dropped}`);
 	}
 
 	async #startHealing({set, up}: Connections): Promise<void> {

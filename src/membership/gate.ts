@@ -60,10 +60,8 @@ const SOCKETS = 15;
 const SOCKETS_MAX = 16;
 const SLOT_COUNT = SOCKETS + SOCKETS_MAX;
 
-/** Lists the connected sockets of a process; see `ClientSockets`. */
-interface SocketLister {
-	listConnected(pid: number): readonly number[] | undefined;
-}
+/** Lists the sockets of a process by inode number, as `listSocketDescriptors` does. */
+type SocketLister = (pid: number) => ReadonlyMap<number, unknown> | undefined;
 
 /** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
@@ -175,7 +173,7 @@ export class GateReader {
 	#closeIfDisconnected(): void {
 		const pid = Atomics.load(this.slots, CLIENT_PID);
 		if (pid === 0 || this.#sockets === undefined || this.#readStoredState() !== 'open') return;
-		const connected = this.#sockets.listConnected(pid)?.map(inode => inode | 0) ?? [];
+		const connected = [...(this.#sockets(pid)?.keys() ?? [])].map(inode => inode | 0);
 		if (this.slots.subarray(SOCKETS).every(inode => inode === 0 || connected.includes(inode))) return;
 		Atomics.store(this.slots, SWITCHING_SINCE, this.#now());
 		Atomics.compareExchange(this.slots, STATE, STATES.indexOf('open'), STATES.indexOf('switching'));

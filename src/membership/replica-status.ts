@@ -78,10 +78,11 @@ export const judgeReplicas = (
 	const partial = statuses.filter(status => status.up.length < serverCount);
 	const lagging = new Set(partial.flatMap(({blamed}) => blamed ?? []).filter(uuid => up.has(uuid)));
 	// Writes wait for the record, without which a returning server would contradict them (GLUSTER.md G43).
-	const isRecordDue = lagging.size === 0 && statuses.length === up.size;
+	const isRecordDue =
+		lagging.size === 0 && statuses.length === up.size && statuses.every(each => isSameServers(each.up, up));
 	const isChecked = ({up: seen, blamed, record}: ReplicaStatus): boolean =>
 		blamed !== null &&
 		[...up].every(uuid => seen.includes(uuid)) &&
-		(!isRecordDue || !isSameServers(seen, up) || isSameServers(record.servers, up));
+		(!isRecordDue || isSameServers(record.servers, up));
 	return {lagging, isComplete: partial.every(isChecked)};
 };

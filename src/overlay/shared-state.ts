@@ -1,5 +1,5 @@
 /** Allocates the memory that all overlay threads share, and opens the tables in it. */
-import {ClientSockets} from '../gluster/client-sockets.ts';
+import {listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
 import {steadyMs} from '../system/util/steady-clock.ts';
 import {AnnouncementTable, createAnnouncementBuffer} from '../store/lease/announcement-table.ts';
 import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
@@ -127,7 +127,7 @@ export interface OverlayTables {
 export const openTables = (state: OverlayBuffers): OverlayTables => {
 	const inodes = new InodeTable(state);
 	const inoOf = inodes.getIno;
-	const gate = new GateReader(state.gate, steadyMs, new ClientSockets());
+	const gate = new GateReader(state.gate, steadyMs, listSocketDescriptors);
 	return {
 		gate,
 		inodes,

@@ -78,3 +78,35 @@ test('a server that was partitioned drops its obsolete blame too', async t => {
 	}
 	await run.awaitConvergence();
 });
+
+test('a server that restarts while it is cut from another one accepts writes', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	const {cluster} = run;
+	cluster.partition(2, 3);
+	cluster.crash(2);
+	cluster.startDaemon(cluster.machine(2));
+	await run.advance(NOTICE_MS);
+	t.is(cluster.daemon(2).gate.state, 'open');
+});
+
+test('a record voids no blame that a server has gained after its return', async t => {
+	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	const {cluster} = run;
+	cluster.powerOff(1);
+	await run.advance(NOTICE_MS);
+	// No heal ends, so the record of servers 2 and 3 stays the latest.
+	for (const node of [2, 3])
+		cluster.daemon(node).node.ports.bricks.startSelfHeal = async () => Promise.resolve();
+	cluster.startDaemon(cluster.machine(1));
+	await run.advance(NOTICE_MS);
+	cluster.machine(1).selfHeal = undefined;
+	cluster.partition(CLIENT, 3);
+	cluster.daemon(CLIENT).overlay!.client.write('once', {kind: 'file', data: 'acknowledged'});
+	for (const node of [1, 2]) cluster.powerOff(node);
+	cluster.healPartitions();
+	cluster.startDaemon(cluster.machine(1));
+	await run.advance(NOTICE_MS);
+	t.deepEqual(cluster.daemon(CLIENT).overlay!.client.read('once'), {kind: 'file', data: 'acknowledged'});
+});

@@ -179,8 +179,8 @@ test('starts a new sync epoch after heals, after a stall, and when a server leav
 });
 
 test('a mutation closes an open gate once the client has lost one of its sockets', t => {
-	const connected = new Map([[7, [11, 2 ** 31 + 12]]]);
-	const gate = new Gate(createGateBuffer(), undefined, {listConnected: pid => connected.get(pid)});
+	const connected = new Map<number, Map<number, unknown>>();
+	const gate = new Gate(createGateBuffer(), undefined, pid => connected.get(pid));
 	const enterAfter = (sockets: number[] | undefined): number => {
 		gate.set({
 			...gate.view(),
@@ -189,7 +189,7 @@ test('a mutation closes an open gate once the client has lost one of its sockets
 			sockets: {pid: 7, inodes: [11, 2 ** 31 + 12]},
 		});
 		if (sockets === undefined) connected.delete(7);
-		else connected.set(7, sockets);
+		else connected.set(7, new Map(sockets.map(inode => [inode, 0])));
 		return gate.enter(0);
 	};
 	t.is(enterAfter([11, 2 ** 31 + 12, 13]), 3);

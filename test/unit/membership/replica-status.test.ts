@@ -32,3 +32,7 @@ test('no record is awaited if a server does not answer', t => {
 test('a server that reaches all servers counts against none', t => {
 	t.deepEqual(judge(status([1, 2, 3], [3]), CLEAN), {lagging: [], isComplete: true});
 });
+
+test('no record is awaited in a partial partition, where none is written', t => {
+	t.deepEqual(judge(status([1, 2, 3], []), status([2, 3], [], [])), {lagging: [], isComplete: true});
+});
