@@ -106,23 +106,23 @@ const collectClaims = async (context: TrustContext, timeoutMs: number): Promise<
 	return {unclaimed: [...unclaimed.values()].filter(({inode}) => open.has(inode)), silent: [...silent]};
 };
 
-/** @param why Ends the log message. */
-const closeConnections = async (
+/**
+ * @param why Ends the log message.
+ * @returns Why the connections cannot be closed individually, if they cannot.
+ */
+const closeConnections = (
 	{node}: TrustContext,
 	brick: VerifiedProcess,
 	sockets: readonly TcpSocket[],
 	why: string,
-): Promise<void> => {
+): string | undefined => {
 	const errno = sockets.map(({inode}) => shutDownSocket(brick.pid, inode)).find(result => result < 0);
-	if (errno !== undefined) {
-		node.ports.log(
-			`restarting the brick, because its connections cannot be closed individually: ${errnoName(errno)}`,
-		);
-		await node.withBrickLock(async () => node.ports.bricks.stop());
-	} else if (sockets.length > 0)
+	if (errno !== undefined) return `its connections cannot be closed individually: ${errnoName(errno)}`;
+	if (sockets.length > 0)
 		node.ports.log(
 			`closed ${sockets.length} brick ${sockets.length === 1 ? 'connection' : 'connections'} ${why}`,
 		);
+	return undefined;
 };
 
 /**
@@ -137,7 +137,12 @@ export const disconnectRevoked = async (context: TrustContext, run: string): Pro
 	const brick = await findBrick(run);
 	if (brick !== undefined) {
 		const {unclaimed} = await collectClaims(context, CLAIM_TIMEOUT_MS);
-		await closeConnections(context, brick, unclaimed, 'after a key was revoked');
+		const problem = closeConnections(context, brick, unclaimed, 'after a key was revoked');
+		if (problem !== undefined) {
+			const {node} = context;
+			node.ports.log(`restarting the brick, because ${problem}`);
+			await node.withBrickLock(async () => node.ports.bricks.stop());
+		}
 	}
 	writeFileSync(record, revocations);
 };
@@ -178,8 +183,7 @@ const disconnectBlockers = async (
 		.filter(member => silent.includes(member))
 		.map(member => displayName(context, member));
 	if (names.length === 0) return;
-	const lookups = silent
-		.filter(member => !blockers.includes(member))
+	const lookups = blockers
 		.flatMap(member => context.discovery.listAddresses(member))
 		.map(async name =>
 			withTimeout(
@@ -188,20 +192,22 @@ const disconnectBlockers = async (
 				() => [],
 			),
 		);
-	const spared = new Set((await Promise.all(lookups)).flat().map(({address}) => address));
-	const sockets = unclaimed.filter(({remote}) => !spared.has(parseEndpointAddress(remote)));
-	await closeConnections(
-		context,
-		brick,
-		sockets,
-		`of ${names.join(', ')}, which held an internal lock and did not respond`,
-	);
+	// Without other silent members, every unclaimed connection is a blocker's, whatever its source address.
+	const addresses = silent.every(member => blockers.includes(member))
+		? undefined
+		: new Set((await Promise.all(lookups)).flat().map(({address}) => address));
+	const sockets = unclaimed.filter(({remote}) => addresses?.has(parseEndpointAddress(remote)) ?? true);
+	const why = `of ${names.join(', ')}, which held an internal lock and did not respond`;
+	const problem = closeConnections(context, brick, sockets, why);
+	// All servers would restart their bricks together, and every node would lose its locks.
+	if (problem !== undefined)
+		context.node.ports.log(`cannot disconnect ${names.join(', ')} from the brick, because ${problem}`);
 };
 
 /**
  * Disconnects the members that do not respond while they hold an internal lock (GLUSTER.md G48). The other servers
  * disconnect them first, so that an interrupted change reaches no brick when its node continues. Calls must not overlap.
- * @throws As `listLockHolders`, and if the brick can be neither disconnected nor stopped.
+ * @throws As `listLockHolders`.
  */
 export const disconnectFrozen = async (context: TrustContext, run: string): Promise<void> => {
 	const brick = await findBrick(run);
@@ -222,7 +228,6 @@ export const disconnectFrozen = async (context: TrustContext, run: string): Prom
 /**
  * Disconnects the members that another server has found frozen, unless they respond to this one. The fault may be that
  * server's own link.
- * @throws If the brick can be neither disconnected nor stopped.
  */
 export const disconnectReported = async (
 	context: TrustContext,
