@@ -80,6 +80,8 @@ nativeTest(
 		t.is(await h4.readFile(`${ROOT}/after-removal`), 'new credentials\n');
 		t.is(await fetchPeerStatusCode(h4, h1, key), '401', 'it has joined with a new key');
 		await h4.run(['umount', '-l', mount.directory]);
+		// The mirrors lack the file that this mount has written, which the next test would list but not find.
+		await runHfsConfig(h1, 'rescan');
 	},
 );
 
