@@ -36,8 +36,8 @@ export interface WorkerProblem {
 	readonly hekafsFuseProblem: string;
 }
 
-/** Called before an error is sent to the kernel, with the request's opcode and the negative errno. */
-export type ErrorListener = (opcode: number, errno: number) => void;
+/** Called before an error is sent to the kernel, with the request's opcode, the negative errno and the caller's uid. */
+export type ErrorListener = (opcode: number, errno: number, uid: number) => void;
 
 /**
  * Serves the session that started this thread, until the session ends or the worker retires. The module named in
@@ -331,7 +331,7 @@ class ServingThread {
 		// Node ID 0 is a negative dentry: like ENOENT, it means that the name does not exist.
 		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.grantedNodeid === 0;
 		this.#stats.count(opcode, absent ? Errno.ENOENT : result);
-		if (result < 0) this.#onError?.(opcode, result);
+		if (result < 0) this.#onError?.(opcode, result, this.#dispatcher.caller.uid);
 		const written = write(this.#context.fd, this.#reply.memory, length);
 		if (written === Errno.EINVAL)
 			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);

@@ -67,5 +67,5 @@ serve(
 			post({kind: 'disconnected'});
 		},
 	}),
-	(opcode, errno) => tables.failures.record(opcode, errno),
+	(opcode, errno, uid) => tables.failures.record(opcode, errno, uid),
 );

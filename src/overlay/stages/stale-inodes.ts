@@ -37,6 +37,13 @@ const WALK_SLOTS = 1 << 16;
 const PINNED_LOOKUPS = 4;
 /** Attempts to reach a file that is replaced or moved again and again. */
 const TRIES = 16;
+/** Limits for users other than root, who must not use up the memory or the workers of hekafsd. */
+const COPIES_MAX_BYTES = 256 * 1024 * 1024;
+const SEARCHES_MAX = 32;
+/** Counters after the threads' slots: the size of all copies, and the workers that wait for a search. */
+const COPIED_BYTES = WALK_SLOTS;
+const SEARCHES = WALK_SLOTS + 1;
+const SEEK_END = 2;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_MAX_BYTES = 4096;
 
@@ -45,7 +52,7 @@ const TARGET_MAX_BYTES = 4096;
  * number of its next lookups that pin their file.
  */
 export const createWalkBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(WALK_SLOTS * Int32Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer((SEARCHES + 1) * Int32Array.BYTES_PER_ELEMENT);
 
 /** Asks the main thread, as `InodeFinder.find`. Blocks, and returns undefined after any failure. */
 export type FindInode = (ino: bigint) => InodeFate | undefined;
@@ -118,8 +125,12 @@ class StaleInodes {
 	/** Frees the copy of a file, if it has one. */
 	dropCopy(nodeid: number): void {
 		const {handles, reopener} = this.#ctx;
-		for (const copy of handles.pinAll(nodeid, 'copy'))
-			reopener.unpinAfter(copy, () => handles.close(copy.fh));
+		for (const copy of handles.pinAll(nodeid, 'copy')) reopener.unpinAfter(copy, () => this.#closeCopy(copy));
+	}
+
+	#closeCopy({fh, fd}: Handle): void {
+		Atomics.sub(this.#walks, COPIED_BYTES, Number(lseek(fd, 0n, SEEK_END)));
+		this.#ctx.handles.close(fh);
 	}
 
 	/** False for directories, virtual files and the placeholders of the inotify replay. */
@@ -178,8 +189,9 @@ class StaleInodes {
 		const earlier = handles.pinAll(nodeid, 'copy');
 		const handle = {kind: 'copy', nodeid, fd, generation: DETACHED, flags: O.RDONLY} as const;
 		const isStored = pwrite(fd, content, 0) === content.length && handles.openWith(handle, record) !== 0;
-		if (!isStored) close(fd);
-		for (const copy of earlier) reopener.unpinAfter(copy, () => isStored && handles.close(copy.fh));
+		if (isStored) Atomics.add(this.#walks, COPIED_BYTES, content.length);
+		else close(fd);
+		for (const copy of earlier) reopener.unpinAfter(copy, () => isStored && this.#closeCopy(copy));
 	}
 
 	/** Returns undefined if nothing is left of the file. */
@@ -188,7 +200,7 @@ class StaleInodes {
 		const served = this.#serveCopy(request) ?? this.#serveDescriptor(request);
 		if (served !== undefined) return served;
 		for (let tries = 0; tries < TRIES && !this.#ctx.guard.isAnswered(); tries++) {
-			const fate = this.#findInode?.(this.#ctx.inoOf(nodeid));
+			const fate = this.#search(caller, nodeid);
 			if (fate === undefined) break;
 			if ('content' in fate) {
 				this.#detachHandles(nodeid);
@@ -200,6 +212,17 @@ class StaleInodes {
 			if (!this.#isGone(result, nodeid)) return result;
 		}
 		return undefined;
+	}
+
+	#search({uid}: Caller, nodeid: number): InodeFate | undefined {
+		const {handles, inoOf} = this.#ctx;
+		const isBusy = Atomics.add(this.#walks, SEARCHES, 1) >= SEARCHES_MAX;
+		const isFull = handles.isFullForUsers || Atomics.load(this.#walks, COPIED_BYTES) >= COPIES_MAX_BYTES;
+		try {
+			return uid !== 0 && (isBusy || isFull) ? undefined : this.#findInode?.(inoOf(nodeid));
+		} finally {
+			Atomics.sub(this.#walks, SEARCHES, 1);
+		}
 	}
 
 	#serveCopy<T>({nodeid, serve}: FileRequest<T>): T | Errno | undefined {

@@ -31,7 +31,9 @@ export class FailedCalls {
 	}
 
 	/** Call with each error reply. Failures at a refusing gate are ignored, because the gate's reasons explain them. */
-	record(opcode: number, errno: number): void {
+	record(opcode: number, errno: number, uid = 0): void {
+		// A user can reach these limits at will, and must not be able to keep the node from being healthy.
+		if (uid !== 0 && (errno === Errno.ENFILE || errno === Errno.ENOLCK)) return;
 		// The admin has asked for this timeout with `--lock-deadline`.
 		if (opcode === OPCODE.SETLKW && errno === Errno.ETIMEDOUT) return;
 		if (!isCallFailure(errnoName(errno)) || this.#gate.state === 'refusing') return;

@@ -7,6 +7,7 @@ import {
 	BLOCK,
 	BUCKETS,
 	DESCRIPTOR,
+	DETACHED,
 	FREE_HEAD,
 	GENERATION,
 	type Handle,
@@ -98,6 +99,7 @@ export class HandleTable {
 		return this.#lock.run(() =>
 			this.#slots()
 				.filter(at => shared[at + STATE] === STATE_OPEN && shared[at + DESCRIPTOR]! < 0)
+				.filter(at => shared[at + GENERATION] !== DETACHED)
 				.map(at => readHandle(shared, at).fh),
 		);
 	}

@@ -224,6 +224,22 @@ test('a file opened from the mirror shows all later writes, even if it is then r
 	t.is(open(ops, 'conf')(), 'newer');
 });
 
+test("users' copies of removed files leave the reserved handles to root", async t => {
+	const {mirror, ops, replace} = await setUp(t, {});
+	const statRemoved = (uid: number, name: string): unknown => {
+		mirror.write(name, 'old');
+		// Cast: the file exists.
+		const {nodeid} = ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry;
+		replace(name, 'new');
+		// Another thread, whose call is no path walk.
+		return ops.getattr({...CALLER, uid, pid: 2}, nodeid, undefined);
+	};
+	const results = Array.from({length: 64}, (_, i) => statRemoved(1000, `user-${i}`));
+	t.false(isErrno(results[0]));
+	t.is(results.at(-1), Errno.ESTALE);
+	t.false(isErrno(statRemoved(0, 'root')));
+});
+
 test('a path walk that loses its file twice gets the second one, which cannot be written', async t => {
 	const {mirror, ops} = await setUp(t, {conf: 'first'});
 	const walk = (next: string): number => {
