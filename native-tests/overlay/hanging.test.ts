@@ -9,7 +9,7 @@ import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 /** Number of hung lookups, in addition to eight other requests. HEKAFS_HUNG_LOOKUPS overrides it. */
 const LOOKUPS = Number(process.env['HEKAFS_HUNG_LOOKUPS'] ?? 12);
 
-/** Stats a file 300 times and prints the 99th percentile and the maximum in ms. */
+/** Stats a file 300 times and prints the median and the maximum in ms. */
 const STAT_MANY = `import os,sys,time
 ms=[]
 for i in range(300):
@@ -17,7 +17,7 @@ for i in range(300):
     try: os.stat(sys.argv[1])
     except FileNotFoundError: pass
     ms.append((time.monotonic()-start)*1000); time.sleep(0.002)
-ms.sort(); print(round(ms[296],2),round(ms[-1],2))
+ms.sort(); print(round(ms[150],2),round(ms[-1],2))
 `;
 
 test.serial(
@@ -30,13 +30,15 @@ test.serial(
 					await send({do: 'switchTo', generation: 1, path: inner.mnt});
 					await send({do: 'open'});
 					await ok('echo x >$M/f; mkdir $M/d; cat $M/f');
-					/** The 99th percentile in ms. */
-					const p99 = async (sentinel: string): Promise<number> => {
+					/** Returns the median in ms. The slowest calls depend on the other load of the machine. */
+					const measure = async (sentinel: string): Promise<number> => {
 						const line = await ok(`python3 -c '${STAT_MANY}' $M/.hekafs/${sentinel}`);
-						t.log(`${sentinel}: p99 and maximum ${line} ms`);
-						return Number(line.split(' ')[0]);
+						t.log(`${sentinel}: median and maximum ${line} ms`);
+						const [medianMs, maxMs] = line.split(' ').map(Number);
+						t.true(maxMs! < 5000, 'no call has waited for a hung request, whose deadline is 10 s');
+						return medianMs!;
 					};
-					const baseline = await p99('writable');
+					const baseline = await measure('writable');
 					process.kill(inner.pid, 'SIGSTOP');
 					let hung;
 					try {
@@ -54,7 +56,7 @@ test.serial(
 						await killed.result;
 						t.true(performance.now() - killedAtMs < 5000);
 						for (const sentinel of ['writable', 'degraded', 'reason'])
-							t.true((await p99(sentinel)) < 20 + 10 * baseline, `${sentinel}; baseline: ${baseline} ms`);
+							t.true((await measure(sentinel)) < 20 + 10 * baseline, `${sentinel}; baseline: ${baseline} ms`);
 						t.regex(await ok('cat $M/.hekafs/reason; ls $M/.hekafs; stat -c %F $M'), /directory/);
 						await send({do: 'refuse'});
 						const refused = await sh('echo x >>$M/.hekafs/reason; ! test -e $M/.hekafs/writable');

@@ -41,13 +41,16 @@ import {memoryCredentials, newKey, NOW} from '../../../support/keys.ts';
 import {uuidOf} from '../../../support/sets.ts';
 
 const url = (node: HttpNode, path: string): string => `http://127.0.0.1:${node.port}${path}`;
+/** Uses a new connection. On a busy machine, `fetch` reuses one just as the server closes it for being idle. */
+const fetchOnce = async (address: string, init?: RequestInit): Promise<Response> =>
+	fetch(address, {...init, headers: {connection: 'close'}});
 const send = async (node: HttpNode, path: string, body: unknown = {}, credentials?: Credentials) =>
 	(await createPeerClient(node.port, credentials)).send(NODE_A, path as PeerPath, body as object, 30_000);
-const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
+const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetchOnce(url(node, '/v1/status'))).ok;
 
 test.serial('GET /v1/status returns the report as indented JSON with a final newline', async t => {
 	await using node = await startNode();
-	const response = await fetch(url(node, '/v1/status?x=1'));
+	const response = await fetchOnce(url(node, '/v1/status?x=1'));
 	const text = await response.text();
 	t.is(response.status, 200);
 	t.is(response.headers.get('content-type'), 'application/json; charset=utf-8');
@@ -69,7 +72,7 @@ test.serial('counts monitoring requests as activity, but not peer requests', asy
 	await send(node, '/v1/peer/status');
 	const counts = [activity];
 	for (const path of ['/v1/status', '/metrics']) {
-		await (await fetch(url(node, path))).text();
+		await (await fetchOnce(url(node, path))).text();
 		counts.push(activity);
 	}
 	t.deepEqual(counts, [0, 1, 2]);
@@ -99,7 +102,7 @@ test.serial('shows plugin patterns and messages only to root', async t => {
 	const plugins = {validators: [validator], hooks: [hook], problems: [{name: 'p', problem: 'acme'}]};
 	const report: StatusReport = {...REPORT, plugins};
 	await using node = await startNode({report: () => report});
-	const publicText = await (await fetch(url(node, '/v1/status'))).text();
+	const publicText = await (await fetchOnce(url(node, '/v1/status'))).text();
 	t.notRegex(publicText, /acme/);
 	const read = parseReport(Buffer.from(publicText));
 	t.is(read.kind === 'report' && read.report.plugins?.hooks[0]?.state, 'failing', 'other nodes can parse it');
@@ -112,23 +115,23 @@ test.serial('shows plugin patterns and messages only to root', async t => {
 
 test.serial('GET / and /metrics return plain text, and HEAD has no body', async t => {
 	await using node = await startNode();
-	t.regex(await (await fetch(url(node, '/'))).text(), /GET \/v1\/status/);
-	t.is(await (await fetch(url(node, '/metrics'))).text(), 'hekafs_gate_open 1\n');
-	const head = await fetch(url(node, '/metrics'), {method: 'HEAD'});
+	t.regex(await (await fetchOnce(url(node, '/'))).text(), /GET \/v1\/status/);
+	t.is(await (await fetchOnce(url(node, '/metrics'))).text(), 'hekafs_gate_open 1\n');
+	const head = await fetchOnce(url(node, '/metrics'), {method: 'HEAD'});
 	t.is(head.headers.get('content-length'), '19');
 	t.is(await head.text(), '');
 });
 
 test.serial('unknown paths and methods are refused with code, message and remedy', async t => {
 	await using node = await startNode();
-	const missing = await fetch(url(node, '/nothing'));
+	const missing = await fetchOnce(url(node, '/nothing'));
 	t.is(missing.status, 404);
 	t.deepEqual(await missing.json(), {
 		code: 'HEKAFS_USAGE',
 		message: 'path not found: /nothing',
 		remedy: 'GET / lists the available paths.',
 	});
-	const wrong = await fetch(url(node, '/v1/status'), {method: 'POST', body: '{}'});
+	const wrong = await fetchOnce(url(node, '/v1/status'), {method: 'POST', body: '{}'});
 	t.is(wrong.status, 405);
 	t.is(wrong.headers.get('allow'), 'GET, HEAD');
 });
@@ -152,7 +155,7 @@ test.serial('disconnects a client that pipelines requests', async t => {
 test.serial('control paths do not exist on TCP', async t => {
 	await using node = await startNode();
 	for (const path of Object.keys(CONTROL_ENDPOINTS))
-		t.is((await fetch(url(node, path), {method: 'POST', body: '{}'})).status, 404, path);
+		t.is((await fetchOnce(url(node, path), {method: 'POST', body: '{}'})).status, 404, path);
 	const {key} = (await memberCredentials()).b;
 	using member = await connectWithKey(
 		{address: '127.0.0.1', port: node.port},
@@ -171,7 +174,7 @@ test.serial('returns 500 if the report fails, and keeps serving', async t => {
 			return REPORT;
 		},
 	});
-	const response = await fetch(url(node, '/v1/status'));
+	const response = await fetchOnce(url(node, '/v1/status'));
 	t.is(response.status, 500);
 	t.like(await response.json(), {code: 'HEKAFS_INTERNAL', message: 'broken'});
 	fail = false;
@@ -238,7 +241,7 @@ test.serial('does not serve peer routes without TLS', async t => {
 	await using node = await startNode();
 	const body = JSON.stringify({set: SET, reason: 'x'});
 	for (const path of Object.keys(PEER_ENDPOINTS))
-		t.is((await fetch(url(node, path), {method: 'POST', body})).status, 404, path);
+		t.is((await fetchOnce(url(node, path), {method: 'POST', body})).status, 404, path);
 	t.deepEqual(node.calls, []);
 });
 
