@@ -1,7 +1,7 @@
 /** Servers are down in turn while a heal is stuck, and the admin admits writes, so that two servers each miss changes. */
 import assert from 'node:assert/strict';
 import {createAdmin} from '../support/cluster/admin.ts';
-import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -31,7 +31,8 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 		assert.match(await waitForReasonLine(h3, 'no-healed-quorum'), /h1 may lack changes, and h2 is down/);
 		await assert.rejects(h3.writeFile(`${ROOT}/missed-by-h2`, ''), /Read-only file system/);
 		await h3.writeFile('/etc/hekafs.conf', 'write-quorum = connected\n');
-		await runHfsConfig(h3, 'reload');
+		await stopHekafsd(cluster.daemon(h3));
+		await cluster.start(h3);
 		await waitForSentinel(h3, 'writable', true);
 		await h3.writeFile(`${ROOT}/missed-by-h2`, '');
 		await stopHekafsd(cluster.daemon(h3));

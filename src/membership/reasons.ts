@@ -217,7 +217,7 @@ export const reasonFor = {
 		return reason(
 			'no-healed-quorum',
 			`too few of the running config servers are fully healed: ${list(set.servers.filter(s => lagging.includes(s.uuid)))} may lack changes, and ${list(down)} ${down.length === 1 ? 'is' : 'are'} down`,
-			`Wait: the running servers heal each other. If this persists, start hekafsd on ${list(down)}, or set \`write-quorum = connected\` on this node and run \`hfs_config reload\`, which risks a split brain.`,
+			`Wait: the running servers heal each other. If this persists, start hekafsd on ${list(down)}, or set \`write-quorum = connected\` on this node and restart hekafsd, which risks a split brain.`,
 			{subject: down.map(toSubject)[0]},
 		);
 	},
