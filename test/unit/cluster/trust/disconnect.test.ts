@@ -5,6 +5,7 @@ import {parseEndpointAddress} from '../../../../src/system/posix/tcp-sockets.ts'
 import {uuidOf} from '../../../support/sets.ts';
 
 test('a lock blames the silent member with its host name, or all silent ones if no member has that name', t => {
+	// Cast: only the node and the name of each key are read.
 	const validKeys = [1, 2, 3].map(n => ({node: uuidOf(n), name: `h${n}`})) as unknown as Keyring['validKeys'];
 	const silent = [uuidOf(2), uuidOf(3)];
 	t.deepEqual(selectByHostname({validKeys}, silent, ['h1', 'h3']), [uuidOf(3)]);
