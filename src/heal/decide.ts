@@ -5,7 +5,7 @@ import {describeSplitBrain, reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
-import {explainFailure, type ProbeResult, isTransientFailure} from './probe.ts';
+import {explainFailure, type ProbeResult, isTransientFailure, mayHaveQuorum} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 
 export interface ObservedState {
@@ -63,8 +63,8 @@ export interface ControllerDecision {
 }
 
 /**
- * Writers wait this long for an unresponsive mount before they are refused. A partitioned server blocks the client for
- * 7 to 10 s, after which writes continue.
+ * Writers wait this long for a mount that is unresponsive, or that fails although a quorum is reachable. A partitioned
+ * server blocks the client for 7 to 10 s, after which writes continue.
  */
 export const UNRESPONSIVE_GRACE_MS = 12_000;
 
@@ -107,7 +107,10 @@ export const decideGate = (observed: ObservedState): ControllerDecision => {
 				...observed.problems,
 				...observed.hints,
 			];
-			return isTransient
+			// A mount that has waited for a hung server can fail once as it drops that server (GLUSTER.md G6).
+			const shouldWait =
+				observed.failedForMs < UNRESPONSIVE_GRACE_MS && mayHaveQuorum(probe, observed.ownServer);
+			return shouldWait
 				? closeGate('switching', 'unknown', reasons)
 				: closeOrHoldGate(observed, 'unknown', reasons);
 		}

@@ -40,25 +40,30 @@ export const listConnected = (probe: ProbeResult | undefined): ReadonlySet<NodeU
 };
 
 /**
- * How long writers wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
+ * How long reads wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
  * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /"; observed in GlusterFS 10.3). A client that lost its only
  * brick reconnects after 3 s.
  */
 export const FAILURE_GRACE_MS = 5000;
 
 /**
+ * Whether a mount that has failed can reach a quorum of bricks.
+ * @param own This node, if its brick is running or about to be restarted.
+ */
+export const mayHaveQuorum = (
+	{set, reachable}: Extract<ProbeResult, {kind: 'failed'}>,
+	own: NodeUuid | undefined,
+): boolean => hasQuorum(set, own === undefined ? reachable : new Set([...reachable, own]));
+
+/**
  * Whether a probe failed in a way that usually clears by itself.
  * @param failedForMs Time since the mount last responded.
- * @param own This node, if its brick is running or about to be restarted.
  */
 export const isTransientFailure = (
 	probe: ProbeResult | undefined,
 	failedForMs: number,
 	own: NodeUuid | undefined,
-): boolean => {
-	if (probe?.kind !== 'failed' || failedForMs >= FAILURE_GRACE_MS) return false;
-	return hasQuorum(probe.set, own === undefined ? probe.reachable : new Set([...probe.reachable, own]));
-};
+): boolean => probe?.kind === 'failed' && failedForMs < FAILURE_GRACE_MS && mayHaveQuorum(probe, own);
 
 /** Explains a failure that has lasted: which servers to start or, if all are up, what cannot be read. */
 export const explainFailure = ({set, reachable, problem}: Extract<ProbeResult, {kind: 'failed'}>): Reason => {

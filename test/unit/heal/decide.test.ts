@@ -125,7 +125,12 @@ test('distinguishes lost quorum from unreadable markers by the reachable servers
 	t.deepEqual(codes({probe: failed([2])}), ['no-quorum']);
 	t.deepEqual(codes({probe: failed([1, 2, 3])}), ['markers-unreadable']);
 	t.is(decideGate(observed({probe: failed([])})).gate, 'refusing');
-	t.is(decideGate(observed({probe: failed([1, 2, 3])})).gate, 'refusing');
+	t.is(decideGate(observed({probe: failed([1, 2, 3]), failedForMs: UNRESPONSIVE_GRACE_MS})).gate, 'refusing');
+	t.is(
+		decideGate(observed({probe: failed([1, 2]), failedForMs: UNRESPONSIVE_GRACE_MS - 1})).gate,
+		'switching',
+		'the client has just dropped a server that hung',
+	);
 	t.is(
 		decideGate(observed({probe: failed([1, 2, 3]), failedForMs: 500})).gate,
 		'switching',
