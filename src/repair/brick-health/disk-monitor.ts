@@ -88,21 +88,32 @@ export class DiskMonitor {
 		let isDone = await this.#endsWithin(done, remainingMs);
 		// If this process was stopped or starved, the timer fires before the write's remaining steps have run.
 		isDone ||= this.#fault?.kind !== 'stalled' && (await this.#endsWithin(done, SLOW_MS));
-		const isSlow = this.#recent.filter(({diskMs}) => diskMs >= SLOW_MS).length >= SLOW_WRITES;
-		const kind = isDone ? (this.#error ?? (isSlow ? 'slow' : undefined)) : 'stalled';
+		const kind = isDone ? this.#classifyWrites() : 'stalled';
 		if (kind === this.#fault?.kind) return;
 		const device = findMountOf(this.directory)?.source ?? 'unknown device';
 		this.#fault = kind && {kind, text: `the disk of ${this.directory} (${device}) ${PREDICATES[kind]}`};
 	}
 
-	/** Whether the disk has no known fault, and completes a write that starts after this call within `SLOW_MS`. */
+	/**
+	 * Whether the disk has no fault, even after a write that starts after this call. A single slow write is no fault: on a
+	 * busy machine, a server would otherwise keep a stalled one from withdrawing. Takes up to `STALLED_MS`.
+	 */
 	async isResponsive(): Promise<boolean> {
+		if (this.#fault !== undefined) return false;
+		const running = this.#running;
 		const writeAgain = async (): Promise<void> => {
-			await this.#running?.done;
+			await running?.done;
 			await this.#start().done;
 		};
-		if (this.#fault !== undefined || !(await this.#endsWithin(writeAgain(), SLOW_MS))) return false;
-		return this.#error === undefined;
+		const elapsedMs = running === undefined ? 0 : this.#clock.now() - running.startMs;
+		const isDone = await this.#endsWithin(writeAgain(), Math.max(0, STALLED_MS - elapsedMs));
+		return isDone && this.#classifyWrites() === undefined;
+	}
+
+	/** Returns the fault that the completed writes show. */
+	#classifyWrites(): DiskFault['kind'] | undefined {
+		const isSlow = this.#recent.filter(({diskMs}) => diskMs >= SLOW_MS).length >= SLOW_WRITES;
+		return this.#error ?? (isSlow ? 'slow' : undefined);
 	}
 
 	async #endsWithin(work: Promise<void>, ms: number): Promise<boolean> {

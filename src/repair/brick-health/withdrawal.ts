@@ -13,7 +13,7 @@ import {
 	type WithdrawalRequest,
 } from '../../membership/withdrawal.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
-import {type DiskMonitor} from './disk-monitor.ts';
+import {type DiskMonitor, STALLED_MS} from './disk-monitor.ts';
 import {DropoutCounter} from './dropouts.ts';
 
 /** How long the cause must have been absent before the brick returns. Each relapse doubles it. */
@@ -22,7 +22,8 @@ export const BACKOFF_MS = {initial: scalePolicyDelay(10_000), max: scalePolicyDe
 const RELAPSE_WITHIN_MS = 300_000;
 /** How long a consent or a report of flapping counts. Over a bad link, replies from different servers arrive apart. */
 const EVIDENCE_VALID_MS = 10_000;
-const REQUEST_TIMEOUT_MS = 4000;
+/** A server takes up to `STALLED_MS` to check its own disk before it consents. */
+const REQUEST_TIMEOUT_MS = STALLED_MS + 1000;
 /** A link that needs longer for 16 KiB each way is still bad. */
 const LINK_TEST_TIMEOUT_MS = 2000;
 /** Interval between measurements of the link to a server, while there is cause to measure it. */

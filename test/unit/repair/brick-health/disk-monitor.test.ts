@@ -40,7 +40,7 @@ class FakeDisk {
 	}
 
 	async isResponsive(): Promise<boolean> {
-		return this.clock.settled(this.monitor.isResponsive(), 2 * SLOW_MS);
+		return this.clock.settled(this.monitor.isResponsive(), 2 * STALLED_MS);
 	}
 }
 
@@ -90,4 +90,13 @@ test('a disk that has only just stalled or failed is not responsive', async t =>
 	Object.assign(disk, {errorCode: undefined, latencyMs: 60_000});
 	t.false(await disk.isResponsive());
 	t.is(disk.monitor.fault, undefined);
+});
+
+test('a disk is responsive on a busy machine, but not once it is slow', async t => {
+	const disk = new FakeDisk();
+	disk.cpuWaitMs = 2 * SLOW_MS;
+	for (let i = 0; i < 5; i++) t.true(await disk.isResponsive());
+	disk.latencyMs = SLOW_MS;
+	t.deepEqual([await disk.check(), await disk.check()], [undefined, undefined]);
+	t.false(await disk.isResponsive());
 });
