@@ -4,7 +4,9 @@ import {type Times, type TimeTable} from './times.ts';
 
 const SLOWEST_SHOWN = 10;
 /** CI may show only the end of the output, so one failure must not displace the others. */
-const DETAIL_LINES = 60;
+const DETAIL_LINES = 90;
+/** Matches a long run of removed or added lines in ava's diff. The first ones show how a failure began. */
+const LONG_DIFF = /^((?: {2}[+-] .*\n){10})(?: {2}[+-] .*\n)+/gm;
 
 /** Whether every test of a job has run and passed. */
 export const isComplete = ({failed, skipped}: JobResult): boolean => failed === 0 && skipped.length === 0;
@@ -51,6 +53,7 @@ export const formatReport = (results: readonly JobResult[]): string[] => {
 			section(
 				`failure of ${name}`,
 				details
+					.replaceAll(LONG_DIFF, '$1  …\n')
 					.split('\n')
 					.filter(line => line.trim() !== '')
 					.slice(-DETAIL_LINES),

@@ -6,8 +6,8 @@ import {Cluster, type ClusterOptions, fetchStatus, waitForSentinel} from './clus
 /** At most one cluster runs per process, because an idle cluster also uses CPU time. */
 let current: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
 
-/** Number of lines shown from each daemon's log if a test fails. */
-const LOGGED_LINES = 40;
+/** Number of lines shown from the daemons' logs if a test fails. */
+const LOGGED_LINES = 120;
 
 const destroyCurrent = async (): Promise<void> => {
 	const previous = current;
@@ -15,6 +15,17 @@ const destroyCurrent = async (): Promise<void> => {
 	await previous?.cluster[Symbol.asyncDispose]();
 };
 test.after.always(destroyCurrent);
+
+/** Returns the lines of all daemons in the order of time. A line without a time, as of a stack trace, follows its predecessor. */
+const mergeLogs = (cluster: Cluster): string[] =>
+	cluster.lab.hosts
+		.flatMap(host =>
+			cluster
+				.readDaemonOutput(host)
+				.split(/^(?=\S+Z hekafsd:)/m)
+				.map(entry => entry.trimEnd().replace('hekafsd:', `${host.name}:`)),
+		)
+		.sort();
 
 const fetchEpoch = async (cluster: Cluster): Promise<unknown> =>
 	(await fetchStatus(cluster.host(1))).set?.epoch;
@@ -34,8 +45,7 @@ export const sharedCluster =
 		const {hosts} = cluster.lab;
 		const initial: {epoch?: unknown} = {};
 		t.teardown(async () => {
-			for (const host of t.passed ? [] : hosts)
-				t.log(host.name, cluster.readDaemonOutput(host).split('\n').slice(-LOGGED_LINES).join('\n'));
+			if (!t.passed) t.log(mergeLogs(cluster).slice(-LOGGED_LINES).join('\n'));
 			const isRunning = hosts.every(host => host.isOn() && cluster.daemon(host).running());
 			if (t.passed && isRunning && (await fetchEpoch(cluster)) === initial.epoch) cluster.discardOutput();
 			else await destroyCurrent();
