@@ -17,7 +17,7 @@ import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {runWithinCapacity} from './schedule.ts';
 import {isNative, isSoakOnly, listTestFiles, toName} from './test-files.ts';
 import {CRASH_CASES, listJobs, TIERS} from './tiers.ts';
-import {calibrate, formatTimes, readTimes, sumTimes, TIMES_FILE} from './times.ts';
+import {calibrate, computeSlowdown, formatTimes, readTimes, sumTimes, TIMES_FILE} from './times.ts';
 
 /** Only ends a job that hangs. A job without load runs at idle priority, and may take three times as long. */
 const JOB_LIMIT_S = bySize({small: 1500, full: 86_400});
@@ -156,6 +156,7 @@ const runTier = async (): Promise<JobResult[]> => {
 			ability: limitation?.ability ?? 'cluster',
 			scratch,
 			table: recorded.table,
+			slowdown: computeSlowdown(calibration, recorded.calibration),
 		});
 	const jobs = selectJobs(patterns);
 	// A mistyped pattern must not look like tests that passed.

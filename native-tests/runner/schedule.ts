@@ -15,7 +15,7 @@ export interface Demand {
 
 /** The greatest sum of the loads. More jobs would finish no sooner, and would miss hekafsd's deadlines. */
 export const CAPACITY = 2.4;
-/** Up to this sum, jobs start even if the CPUs are busy. Loads are averages, and are higher on a slow machine. */
+/** Up to this sum, jobs start even if the CPUs are busy. Loads are only averages. */
 const CAPACITY_WHEN_BUSY = 1.8;
 
 const SAMPLE_MS = 3000;

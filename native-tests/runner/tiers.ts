@@ -209,20 +209,30 @@ const onOtherGluster = (job: UnscheduledJob): UnscheduledJob => ({
 /** A cluster is far busier at times than on average, and at the full size than in the table of times. */
 const LEAST_LOADS = {local: 0.2, cluster: bySize({small: 0.55, full: 0.8}), sensitive: 1.3};
 
-/** Returns the number of CPUs to reserve for a job. */
-const estimateLoad = ({files = [], rows, native, argv}: UnscheduledJob, table: TimeTable): number => {
+/** The number of CPUs that a job uses while it computes. */
+const BUSY_LOAD = 1.6;
+
+/** Returns the number of CPUs to reserve for a job. A slower machine computes for longer, but waits no longer. */
+const estimateLoad = (
+	{files = [], rows, native, argv}: UnscheduledJob,
+	{table, slowdown}: Selection,
+): number => {
 	if (native === 'exclusive' || argv.includes(AT_IDLE_PRIORITY[2]!)) return 0;
 	if (IS_FULL_SIZE && files.some(file => BENCHMARK.test(file))) return CAPACITY;
 
 	const {wall, cpu} = sumTimes(table, rows);
-	return Math.max(LEAST_LOADS[native ?? 'local'], cpu / wall);
+	const least = LEAST_LOADS[native ?? 'local'];
+	const load = Math.max(least, cpu / wall);
+	const busyShare = Math.min(1, load / BUSY_LOAD);
+	return Math.max(least, (load * slowdown) / (1 + busyShare * (slowdown - 1)));
 };
 
 /** Orders jobs: those that restrict the others come first, and then the long ones, which would otherwise end the run alone. */
-const planJobs = (jobs: readonly UnscheduledJob[], table: TimeTable): Job[] => {
+const planJobs = (jobs: readonly UnscheduledJob[], selection: Selection): Job[] => {
+	const {table} = selection;
 	const rank = ({load, native}: Job): number => [load === 0, native === 'sensitive', true].indexOf(true);
 	return jobs
-		.map(job => ({...job, load: estimateLoad(job, table)}))
+		.map(job => ({...job, load: estimateLoad(job, selection)}))
 		.sort((a, b) => rank(a) - rank(b) || sumTimes(table, b.rows).wall - sumTimes(table, a.rows).wall);
 };
 
@@ -239,10 +249,13 @@ export interface Selection {
 	/** A temporary directory that lasts for the run. */
 	readonly scratch: string;
 	readonly table: TimeTable;
+	/** How many times as long this machine computes as that of the table. */
+	readonly slowdown: number;
 }
 
 /** Returns the selected jobs, in the order in which they should start. */
-export const listJobs = ({tier, files, isWhole, directory, ability, scratch, table}: Selection): Job[] => {
+export const listJobs = (selection: Selection): Job[] => {
+	const {tier, files, isWhole, directory, ability, scratch} = selection;
 	const hasSoakTests = HAS_SOAK_TESTS || tier === 'changed';
 	const nativeFiles = files.filter(
 		file => isNative(file) && file !== CRASH_CASES && (hasSoakTests || !isSoakOnly(file)),
@@ -299,7 +312,7 @@ export const listJobs = ({tier, files, isWhole, directory, ability, scratch, tab
 		'node-24': node24,
 		'other-gluster': otherGluster,
 	};
-	const planned = planJobs(jobs[tier], table);
+	const planned = planJobs(jobs[tier], selection);
 	if (tier !== 'soak' || !files.includes(CRASH_CASES)) return planned;
 	// The crash cases take over an hour, and would delay every other result.
 	const results = `--results=${directory}/crash-cases.jsonl`;

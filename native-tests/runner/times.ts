@@ -68,3 +68,12 @@ export const calibrate = (): string => {
 	rmSync(file);
 	return `start of Node.js ${start} ms, computation ${compute} ms, fsync ${sync} ms`;
 };
+
+/**
+ * Returns how many times as long this machine computes as another one; 1 if that is unknown.
+ * @param own The result of `calibrate`, as is `other`.
+ */
+export const computeSlowdown = (own: string, other: string): number => {
+	const [ownMs, otherMs] = [own, other].map(text => Number(/computation (\S+)/.exec(text)?.[1]));
+	return ownMs! / otherMs! || 1;
+};
