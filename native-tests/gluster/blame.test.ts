@@ -1,8 +1,9 @@
 /**
  * Reads a brick's pending-heal counters from a handmade index and handles, laid out as in GlusterFS (posix-handle.c).
  */
-import {linkSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
+import {linkSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
+import {setImmediate} from 'node:timers/promises';
 import {countBlame, findBlamed, readBlame, snapshotBlame} from '../../src/gluster/blame.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../../src/gluster/heal-index.ts';
 import {cstring} from '../../src/system/posix/libc.ts';
@@ -30,6 +31,13 @@ class BrickFiles {
 
 	listInIndex(n: number): void {
 		linkSync(join(this.#index, 'xattrop-base'), join(this.#index, makeGfid(n)));
+	}
+
+	/** Removes the base files that others have created, as a brick does if they have no entries. Returns their number. */
+	removeOtherBases(): number {
+		const bases = readdirSync(this.#index).filter(name => /^xattrop-(?!base)/.test(name));
+		for (const name of bases) rmSync(join(this.#index, name));
+		return bases.length;
 	}
 
 	blame(path: string, value = BLAME): void {
@@ -98,6 +106,10 @@ nativeTest(['root'], 'a rebuild indexes the blame for marked servers, also of a 
 	await markOmitted(brick.root, ['cfs-b']);
 	t.is(await countAfterRebuild('cfs-a'), 0);
 	for (let i = 0; i < 2; i++) t.is(await countAfterRebuild('cfs-a', 'cfs-b'), 2);
+	brick.removeOtherBases();
+	const rebuilt = countAfterRebuild('cfs-b');
+	while (brick.removeOtherBases() === 0) await setImmediate();
+	t.is(await rebuilt, 2, 'the brick may remove the base file during a rebuild');
 	t.deepEqual([...(await findBlamed(brick.root, ['cfs-a', 'cfs-b']))], ['cfs-b']);
 	await unmarkOmitted(brick.root, ['cfs-b']);
 	t.deepEqual(await listOmitted(brick.root, ['cfs-b']), []);

@@ -61,10 +61,16 @@ export const rebuildIndex = async (brick: string, clientNames: readonly string[]
 	let links = 0;
 	const add = async (gfid: string): Promise<void> => {
 		// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).
-		if (links++ % LINKS_MAX === 0) await writeFile((base = join(index, `xattrop-${randomUUID()}`)), '');
-		await link(base, join(index, gfid)).catch((error: unknown) => {
-			if (!hasErrorCode(error, 'EEXIST')) throw error;
-		});
+		if (links++ % LINKS_MAX === 0) base = join(index, `xattrop-${randomUUID()}`);
+		for (;;)
+			try {
+				return await link(base, join(index, gfid));
+			} catch (error) {
+				if (hasErrorCode(error, 'EEXIST')) return;
+				if (!hasErrorCode(error, 'ENOENT')) throw error;
+				// Whenever the brick lists its index, it removes base files without entries (`check_delete_stale_index_file`).
+				await writeFile(base, '');
+			}
 	};
 	// Handles, unlike names, do not change with a rename during the walk.
 	let isTooDeep = false;
