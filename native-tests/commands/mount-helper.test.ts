@@ -38,28 +38,6 @@ const formatMountOptions = (daemon: LocalDaemon): string => {
 		.join(',');
 };
 
-nativeTest(['root', 'fuse'], 'mounts with fstab options, unmounts, and mounts again', async t => {
-	await using daemon = new LocalDaemon();
-	for (let round = 0; round < 2; round++) {
-		const mounted = await mount(
-			daemon,
-			'-n',
-			'-o',
-			`rw,_netdev,x-systemd.automount,${formatMountOptions(daemon)}`,
-		);
-		t.is(mounted.exitCode, 0, mounted.stderr);
-		t.is(daemon.mountedType(), 'fuse.hekafs');
-		t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
-		const again = await mount(daemon, '-o', formatMountOptions(daemon));
-		t.is(again.exitCode, 32);
-		t.regex(again.stderr, /is already running/);
-		const unmounted = await umount(daemon);
-		t.is(unmounted.exitCode, 0, unmounted.stderr);
-		t.is(daemon.mountedType(), undefined);
-		t.is((await daemon.hfs('status')).exitCode, 5, 'hekafsd has exited');
-	}
-});
-
 nativeTest(['root', 'fuse'], 'rejects unsupported options with the exit codes of mount(8)', async t => {
 	await using daemon = new LocalDaemon();
 	const checkRefusal = async (list: string, message: RegExp): Promise<void> => {

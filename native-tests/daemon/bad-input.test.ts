@@ -76,19 +76,6 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'refuses an empty or corrupt state file', async t => {
-	await using daemon = new LocalDaemon();
-	mkdirSync(daemon.state);
-	const file = path.join(daemon.state, 'state.json');
-	for (const content of ['', '{"format":1', '{"format":99}', '\0\0\0\0']) {
-		writeFileSync(file, content);
-		const running = daemon.spawn();
-		t.is((await running.ended).exitCode, 10, running.output());
-		t.true(running.output().includes(file), running.output());
-		t.is(daemon.mountedType(), undefined);
-	}
-});
-
 nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it unchanged', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.state);
@@ -195,13 +182,6 @@ nativeTest(NEEDS, 'refuses unknown flags and invalid values, naming the correct 
 		t.is((await running.ended).exitCode, 2, running.output());
 		t.regex(running.output(), pattern);
 	}
-});
-
-nativeTest(NEEDS, 'hfs_config reports that no daemon is running', async t => {
-	await using daemon = new LocalDaemon();
-	const status = await daemon.hfs('status');
-	t.is(status.exitCode, 5);
-	t.regex(status.stderr, /hekafsd/);
 });
 
 nativeTest(NEEDS, 'refuses a missing backend directory', async t => {

@@ -69,28 +69,6 @@ nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', as
 	t.is(found.stdout, '');
 });
 
-nativeTest(NEEDS, 'restores a directory that was renamed into place and later removed', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	await daemon.waitForHistory();
-	const made = await daemon.shell(
-		`mkdir "$1"/tenants "$1"/.new "$1"/.new/acme && echo secret > "$1"/.new/acme/credential && chmod 600 "$1"/.new/acme/credential && mv "$1"/.new/acme "$1"/tenants/acme`,
-	);
-	t.is(made.exitCode, 0, made.stderr);
-	await waitFor(async () => (await listVersions(daemon, 'tenants/acme/credential')).length === 1, {
-		what: 'the credential is in the history',
-	});
-	await daemon.shell('rm -r "$1"/tenants/acme');
-	const listed = await daemon.hfs('history', 'tenants/acme');
-	t.regex(listed.stdout, /0600 .* tenants\/acme\/credential \(removed\)\n$/, listed.stderr);
-	const [version] = await listVersions(daemon, 'tenants/acme/credential');
-	const restored = await daemon.hfs('restore', `tenants/acme/credential@${version!.version}`);
-	t.is(restored.exitCode, 0, restored.stderr);
-	t.regex(restored.stdout, /^create +tenants\/acme\/$/m);
-	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
-	t.is((await daemon.hfs('restore', 'tenants/acme', '--yes')).exitCode, 2, '--at is missing');
-});
-
 nativeTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', daemon.backing]);

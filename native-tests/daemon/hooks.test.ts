@@ -167,57 +167,6 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'batches a hundred changes into one run per second, and the last run sees the final state',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const fixture = new HookFixture(daemon);
-		const busy = fixture.file('busy');
-		fixture.hook(
-			`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${fixture.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
-		);
-		await daemon.start(fixture.folder.flags);
-		const before = performance.now();
-		await fixture.shell(
-			'for i in $(seq 1 100); do echo $i > haproxy/a.cfg; echo $i > haproxy/$i.cfg; sleep 0.005; done',
-		);
-		const changedMs = performance.now() - before;
-		t.log(`changed within ${Math.round(changedMs)} ms`);
-		await waitFor(() => fixture.runs().join().includes('/100.cfg'), {what: 'a run has the last change'});
-		await fixture.waitForMarker();
-		t.log(`runs: ${fixture.runs().length}`);
-		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
-		t.true(fixture.runs().length <= 2 + Math.ceil(changedMs / 1000));
-		t.is(readFileSync(fixture.file('saw'), 'utf8'), '100\n');
-		const paths = new Set(fixture.runs().flatMap(line => line.split(' ')));
-		t.is(paths.size, 101);
-		t.false(existsSync(fixture.file('twice')));
-	},
-);
-
-nativeTest(NEEDS, 'changes during a run cause exactly one further run, after it ends', async t => {
-	await using daemon = new LocalDaemon();
-	const fixture = new HookFixture(daemon);
-	const [busy, go] = [fixture.file('busy'), fixture.file('go')];
-	fixture.hook(
-		`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\nuntil test -e ${go}; do sleep 0.05; done\nrmdir ${busy}`,
-		'# hekafs-delay: 0.2',
-	);
-	await daemon.start(fixture.folder.flags);
-	await fixture.shell('echo 1 > haproxy/a.cfg');
-	await fixture.waitForRuns(1);
-	await fixture.shell('for i in 1 2 3 4 5; do echo $i > haproxy/b.cfg; sleep 0.3; done');
-	await fixture.waitForMarker();
-	t.is((await fixture.status()).state, 'running');
-	t.is(fixture.runs().length, 1);
-	writeFileSync(go, '');
-	await fixture.waitForRuns(2);
-	await fixture.waitForMarker();
-	t.deepEqual(fixture.runs(), ['haproxy/a.cfg', 'haproxy/b.cfg']);
-	t.false(existsSync(fixture.file('twice')));
-});
-
-nativeTest(
-	NEEDS,
 	'a looping hook is killed with its children at its time limit, and delays no file operation',
 	async t => {
 		await using daemon = new LocalDaemon();

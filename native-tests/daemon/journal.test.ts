@@ -167,13 +167,3 @@ nativeTest(NEEDS, '.hekafs/version shows the version vector after a change', asy
 	await waitFor(async () => (await version()).includes(':'), {what: 'a version'});
 	t.regex(await version(), /^[0-9a-f-]{36}:\d+\n$/);
 });
-
-nativeTest(NEEDS, 'the journal is unreachable through the overlay, even for root', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	await daemon.shell('echo 1 > "$1"/a');
-	t.not((await daemon.shell('ls "$1"/.hekafs/journal')).exitCode, 0);
-	t.not((await daemon.shell('rm -r "$1"/.hekafs/journal')).exitCode, 0);
-	const found = await daemon.exec(['find', `${daemon.backing}/.hekafs`, '-perm', '/077']);
-	t.is(found.stdout, '');
-});

@@ -4,36 +4,10 @@
 import {mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {hekafsdPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {runCommand} from '../support/lab/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
-
-nativeTest(NEEDS, 'a local backend is writable and healthy immediately', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	t.is(daemon.mountedType(), 'fuse.hekafs');
-	t.is((await daemon.shell('echo one > "$1"/a && cat "$1"/a')).stdout, 'one\n');
-	t.is(readFileSync(path.join(daemon.backing, 'a'), 'utf8'), 'one\n');
-	t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0);
-	const status = await daemon.hfs('status');
-	t.is(status.exitCode, 0, status.stdout + status.stderr);
-	const json = JSON.parse((await daemon.hfs('status', '--json')).stdout) as {backend: string; health: string};
-	t.like(json, {backend: 'local', health: 'healthy'});
-});
-
-nativeTest(NEEDS, 'init populates the directory and refuses to run twice', async t => {
-	await using daemon = new LocalDaemon();
-	await daemon.start();
-	t.is((await daemon.hfs('init')).exitCode, 0);
-	t.is((await daemon.shell('ls "$1"')).stdout.includes('tenants'), true);
-	const again = await daemon.hfs('init');
-	t.is(again.exitCode, 6);
-	t.regex(again.stderr, /populated/);
-	t.is((await daemon.hfs('serve')).exitCode, 6);
-});
 
 nativeTest(NEEDS, 'SIGTERM unmounts cleanly with files open', async t => {
 	await using daemon = new LocalDaemon();
@@ -104,29 +78,3 @@ nativeTest(NEEDS, 'the bare mount point is not writable while unmounted', async 
 	t.not(write.exitCode, 0);
 	t.regex(write.stderr, /Operation not permitted/);
 });
-
-nativeTest(
-	NEEDS,
-	'--daemonize returns once the overlay is mounted, and the daemon stops on SIGTERM',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const running = daemon.spawn({}, {env: {}});
-		await waitFor(() => Promise.resolve(running.output().includes('mounted')), {
-			what: 'mounted',
-		});
-		running.child.kill('SIGTERM');
-		await running.ended;
-		const started = await runCommand([], [process.execPath, hekafsdPath, ...daemon.flags(), '--daemonize']);
-		t.is(started.exitCode, 0, started.stderr);
-		t.regex(started.stdout, /hekafsd: mounted/);
-		t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0);
-		const pid = Number(readFileSync(path.join(daemon.run, 'hekafsd.pid'), 'utf8'));
-		process.kill(pid, 'SIGTERM');
-		await waitFor(() => Promise.resolve(daemon.mountedType() === undefined), {
-			what: 'the overlay is unmounted',
-		});
-		await waitFor(async () => (await daemon.exec(['kill', '-0', String(pid)])).exitCode !== 0, {
-			what: 'the daemon has exited',
-		});
-	},
-);

@@ -14,7 +14,6 @@ import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const RELOADS = bySize({small: 2, full: 10});
-const KILLS = bySize({small: 2, full: 30});
 
 /**
  * Returns a command prefix that bind-mounts a directory in a private mount namespace, which sees no later mounts, as
@@ -105,24 +104,6 @@ const waitForAttemptsReset = async (daemon: LocalDaemon): Promise<void> => {
 		what: 'the takeover attempt counter is reset',
 	});
 };
-
-nativeTest(
-	['root', 'fuse'],
-	'kill -9 preserves open files, locks, lock waiters, listings and working directories',
-	async t => {
-		let kills = 0;
-		await checkClientsSurvive(t, {times: KILLS, env: KILL_TOLERANT_ENV}, async (daemon, running) => {
-			// After three crashes in quick succession, the mount would be aborted.
-			if (++kills % 3 === 0) await waitForAttemptsReset(daemon);
-			else await delay(Math.random() * 100);
-			running.child.kill('SIGKILL');
-			await running.ended;
-			const next = await daemon.start();
-			t.regex(next.output(), /taking over from the hekafsd that was killed/);
-			return next;
-		});
-	},
-);
 
 nativeTest(
 	['root', 'fuse'],

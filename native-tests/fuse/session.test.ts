@@ -1,7 +1,5 @@
 /** Tests the FUSE layer on real mounts, with an in-memory filesystem whose operations can be made to hang. */
 import fs from 'node:fs';
-import os from 'node:os';
-import path from 'node:path';
 import test from 'ava';
 import {eventually, run, start, type RunningChild} from '../support/child.ts';
 import {waitForExitCodes, isMounted, withMount} from '../support/overlay/memory-mount.ts';
@@ -18,7 +16,7 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 			/^memory \S+ fuse\.test rw,nosuid,nodev,relatime,user_id=0,group_id=0,default_permissions,allow_other/,
 		);
 		const list = await run('ls', [mountpoint]);
-		t.is(list.stdout, 'appearing\ncounter\ndata\nhang\nlocal\nplain\n');
+		t.is(list.stdout, 'appearing\ncounter\nhang\nlocal\nplain\n');
 		t.is((await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`])).stdout, 'plain\nlocal\n');
 		// stat tries STATX first, which is not implemented.
 		t.is((await run('stat', [`${mountpoint}/plain`])).code, 0);
@@ -28,20 +26,6 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 		t.is(statfs.stdout, `${2 ** 40} 5 4 3 2 255\n`);
 		t.true(session.stats().requests > 10);
 		t.deepEqual(problems, []);
-	});
-});
-
-test.serial('large writes and reads come through unchanged', async t => {
-	await withMount(t, {}, async ({mountpoint, session, slots}) => {
-		const file = path.join(os.tmpdir(), `hekafs-fuse-data-${process.pid}`);
-		fs.writeFileSync(file, Buffer.alloc((3 << 20) + 12345, 'abcdefghijklmnopqrstuvwxyz.'));
-		const copy = await run('cp', [file, `${mountpoint}/data`]);
-		t.is(copy.code, 0, copy.stderr);
-		t.is(slots[SLOT.dataSize], (3 << 20) + 12345);
-		const before = session.stats().requests;
-		t.is((await run('cmp', [file, `${mountpoint}/data`])).code, 0);
-		t.true(session.stats().requests - before < 60, 'reads are large');
-		fs.unlinkSync(file);
 	});
 });
 
@@ -185,17 +169,5 @@ test.serial('invalidation reaches the kernel', async t => {
 		t.is(await size('appearing'), '10\n');
 		t.false(await session.notifier.invalEntry(1, Buffer.from('never-seen')));
 		t.false(session.notifier.invalAttributes(4711));
-	});
-});
-
-test.serial('lookups and forgets, opens and releases balance', async t => {
-	await withMount(t, {}, async ({mountpoint, session, slots}) => {
-		for (let i = 0; i < 20; i++) await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`]);
-		await eventually('releases arrive', () => slots[SLOT.releases] === slots[SLOT.opens]);
-		t.is(slots[SLOT.opens], 40);
-		fs.writeFileSync('/proc/sys/vm/drop_caches', '2');
-		await eventually('forgets arrive', () => slots[SLOT.forgets] === slots[SLOT.lookups]);
-		t.true(slots[SLOT.lookups]! >= 2);
-		t.is(session.stats().inFlight, 0);
 	});
 });

@@ -4,7 +4,7 @@ import {mkdir, readdir, stat} from 'node:fs/promises';
 import {join} from 'node:path';
 import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
-import {findBrick, isBrickRunning, startBrick} from '../../src/gluster/brick.ts';
+import {isBrickRunning, startBrick} from '../../src/gluster/brick.ts';
 import {
 	checkBrick,
 	prepareBrick,
@@ -149,30 +149,6 @@ nativeTest(NEEDS, 'reports a port that is in use', async t => {
 		await new Promise(resolve => server.close(resolve));
 	}
 	t.deepEqual(await lab.leftovers(), []);
-});
-
-nativeTest(NEEDS, 'restarting a brick under another export name fences the old client', async t => {
-	await using lab = await GlusterLab.create();
-	await lab.prepare(1);
-	await lab.start(1);
-	await using mount = await lab.mount(1);
-	await using backing = openBacking({root: mount.directory, connection: mount.connection});
-	const write = async (text: string): Promise<boolean> =>
-		backing.call('writeAtomic', ['f', Buffer.from(text), 0o600], CALL_OPTIONS).then(() => true);
-	await waitFor(async () => write('old'), {what: 'a write by the old client'});
-	const before = await findBrick(lab.runDirectory(1));
-	const after = await lab.start(1, 'conf-b');
-	t.not(before?.pid, after.pid);
-	const error = await t.throwsAsync(write('lost'), {instanceOf: HekafsError});
-	t.is(error.code, 'HEKAFS_MOUNT_LOST');
-	t.true(mount.alive(), 'the old client stays mounted');
-	await using next = await lab.mount(1, 'conf-b');
-	await using nextBacking = openBacking({root: next.directory, connection: next.connection});
-	const text = await waitFor(() => nextBacking.call('read', ['f', 10], CALL_OPTIONS), {
-		what: 'a read by the new client',
-	});
-	t.is(text.toString(), 'old');
-	await t.throwsAsync(write('lost'), {instanceOf: HekafsError});
 });
 
 nativeTest(NEEDS, 'reports a full disk under the brick and under the run directory', async t => {

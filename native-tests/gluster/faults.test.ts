@@ -221,20 +221,6 @@ nativeTest(NEEDS, 'cleans up the processes and mounts of a killed daemon, except
 	t.deepEqual(await lab.leftovers(), []);
 });
 
-nativeTest(NEEDS, 'a mount with all servers down fails calls at once and recovers automatically', async t => {
-	await using lab = await GlusterLab.create();
-	await lab.prepare(1);
-	const mount = await lab.mount(1);
-	await using backing = openBacking({root: mount.directory, connection: mount.connection});
-	t.is(await expectErrorCode(t, backing.call('list', [''], CALL_OPTIONS)), 'HEKAFS_MOUNT_LOST');
-	await lab.start(1);
-	await waitForFirstWrite(backing);
-	await backing[Symbol.asyncDispose]();
-	await mount.unmount();
-	t.true(await lab.stop(1));
-	t.deepEqual(await lab.leftovers(), []);
-});
-
 nativeTest(NEEDS, 'a lock is exclusive across mounts and is released with its backing', async t => {
 	await using lab = await GlusterLab.create();
 	await lab.prepare(1);

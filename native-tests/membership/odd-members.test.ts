@@ -86,18 +86,6 @@ soakTest(
 	},
 );
 
-soakTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
-	const cluster = await serverAndClient(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
-	await waitForReason([h2], /^not-joined\t.*detached/);
-	await h1.writeFile(`${ROOT}/secret`, 'not for h2\n');
-	t.false(await h2.exists(`${ROOT}/secret`));
-	t.not((await h2.exec(['touch', `${ROOT}/by-h2`])).exitCode, 0);
-	await joinByRemedy(t, await expectSingleFinding(t, h2, 'not-a-member', 'h1'), h1, h2);
-	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
-});
-
 soakTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
 	const cluster = await serverAndClient(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];

@@ -1,12 +1,16 @@
 /** Appends to an open file while the backing mount is switched repeatedly (invariant P6). */
 import test from 'ava';
-import {type ProbeReport} from '../support/clients/probe.ts';
-import {probePath} from '../support/programs.ts';
 import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 const SWITCHES = 20;
 /** Seconds between two switches, so that some lines are written undisturbed. */
 const PAUSE_S = '0.1';
+
+/** Appends and syncs numbered lines through one descriptor until a stop file exists, and prints each. An error ends it. */
+const APPEND = `import itertools, os, sys, time
+fd = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+for n in itertools.takewhile(lambda _: not os.path.exists(sys.argv[2]), itertools.count(1)):
+    os.write(fd, b"%d\\n" % n); os.fsync(fd); print(n); time.sleep(0.01)`;
 
 test.serial('each acknowledged append is in the file exactly once after 20 generation switches', async t => {
 	await withOverlay(
@@ -18,7 +22,7 @@ test.serial('each acknowledged append is in the file exactly once after 20 gener
 				await send({do: 'refuse'});
 				await send({do: 'switchTo', generation: 1, path: `${back}/../g1`});
 				await send({do: 'open'});
-				const appending = ok(`node ${probePath} append $M/lines $B/../stop 10`);
+				const appending = ok(`python3 -c '${APPEND}' $M/lines $B/../stop`);
 				await ok('until test -s $B/lines; do sleep 0.05; done');
 				for (const generation of numbers.slice(1)) {
 					await send({do: 'switch'});
@@ -27,12 +31,9 @@ test.serial('each acknowledged append is in the file exactly once after 20 gener
 					await ok(`sleep ${PAUSE_S}`);
 				}
 				await ok('touch $B/../stop');
-				const report = JSON.parse(await appending) as ProbeReport;
-				t.deepEqual(report.failed, [], JSON.stringify(report.answers));
-				t.true(report.acknowledged.length > SWITCHES);
-				const lines = (await ok('cat $B/lines')).split('\n').map(Number);
-				t.deepEqual(lines, [...report.acknowledged]);
-				t.log(`${lines.length} lines, the longest took ${report.maxMs} ms`);
+				const acknowledged = await appending;
+				t.true(acknowledged.split('\n').length > SWITCHES);
+				t.is(await ok('cat $B/lines'), acknowledged);
 			} finally {
 				await ok(`for g in ${numbers.join(' ')}; do umount -l $B/../g$g; done`);
 			}

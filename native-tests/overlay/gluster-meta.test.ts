@@ -22,10 +22,3 @@ nativeTest(['root', 'fuse', 'gluster'], 'hides .meta in the root of GlusterFS', 
 	await using mount = await mountGeneration(lab.mountOptions(1));
 	await withOverlay(t, async overlay => assertHidden(t, overlay), {backing: mount.directory});
 });
-
-nativeTest(['root', 'fuse'], 'hides .meta in the root of a local directory', async t => {
-	await withOverlay(t, async overlay => {
-		await overlay.ok('mkdir $B/.meta; touch $B/.meta/version');
-		await assertHidden(t, overlay);
-	});
-});

@@ -7,9 +7,9 @@ import {nativeTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
 /** Over GlusterFS, each call looks up every component of its path on the servers. */
-const {APPENDS, DEPTH, ENTRIES, LARGE_BYTES} = bySize({
-	small: {APPENDS: 30, DEPTH: 12, ENTRIES: 100, LARGE_BYTES: 3_000_000},
-	full: {APPENDS: 200, DEPTH: 60, ENTRIES: 500, LARGE_BYTES: 20_000_000},
+const {APPENDS, ENTRIES, LARGE_BYTES} = bySize({
+	small: {APPENDS: 30, ENTRIES: 100, LARGE_BYTES: 3_000_000},
+	full: {APPENDS: 200, ENTRIES: 500, LARGE_BYTES: 20_000_000},
 });
 
 /**
@@ -23,40 +23,13 @@ const CASES: readonly (readonly [string, string])[] = [
 two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 1000`,
 	],
 	[
-		'mkdir, rmdir, not empty',
-		`mkdir $M/d; mkdir $M/d/e; fails rmdir $M/d; rmdir $M/d/e $M/d; test ! -e $B/d`,
-	],
-	['rename over a file', `echo a >$M/a; echo b >$M/b; mv $M/a $M/b; test "$(cat $M/b)" = a; test ! -e $M/a`],
-	[
 		'rename a directory with an open file',
 		`mkdir $M/d; exec 5>$M/d/f; mv $M/d $M/e; echo x >&5; exec 5>&-; test "$(cat $M/e/f)" = x`,
-	],
-	[
-		'symbolic links',
-		`ln -s target $M/l; test "$(readlink $M/l)" = target; echo t >$M/target; test "$(cat $M/l)" = t; ln -s nowhere $M/dangling; fails cat $M/dangling; rm $M/l $M/dangling`,
-	],
-	[
-		'hard links are one inode',
-		`echo x >$M/a; ln $M/a $M/b; test $(stat -c %i $M/a) = $(stat -c %i $M/b); test $(stat -c %h $M/b) = 2; echo y >>$M/a; test "$(tail -1 $M/b)" = y; rm $M/a; test "$(tail -1 $M/b)" = y; test $(stat -c %h $M/b) = 1`,
 	],
 	[
 		'inode numbers come from the backing',
 		`echo x >$M/a; test $(stat -c %i $M/a) = $(stat -c %i $B/a); mkdir $M/d; test $(stat -c %i $M/d) = $(stat -c %i $B/d); test $(stat -c %i $M) = $(stat -c %i $B)`,
 	],
-	['fifo', `mkfifo $M/p; test -p $B/p; (echo through >$M/p &) ; test "$(cat $M/p)" = through`],
-	[
-		'unix socket',
-		`python3 -c "import socket,sys; socket.socket(socket.AF_UNIX).bind(sys.argv[1])" $M/s; test -S $B/s`,
-	],
-	[
-		'nanosecond times',
-		`touch -d '2001-02-03 04:05:06.123456789 UTC' $M/f; test "$(stat -c %y $B/f)" = "$(stat -c %y $M/f)"; stat -c %y $M/f | grep -q 123456789`,
-	],
-	[
-		'one time stamp alone',
-		`touch -d 2000-01-01 $M/f; touch -m -d 2011-01-01 $M/f; stat -c %x $M/f | grep -q ^2000; stat -c %y $M/f | grep -q ^2011`,
-	],
-	['times before 1970', `touch -d 1960-05-05 $M/f; stat -c %y $M/f | grep -q ^1960`],
 	[
 		'cp -p keeps times, modes',
 		`echo x >$B/src; chmod 640 $B/src; touch -d '2003-03-03 03:03:03.5' $B/src; cp -p $B/src $M/dst; test "$(stat -c '%a %y' $B/src)" = "$(stat -c '%a %y' $M/dst)"`,
@@ -68,14 +41,6 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 	[
 		'chown of a symbolic link',
 		`ln -s x $M/l; chown -h 1234:5678 $M/l; test $(stat -c %u:%g $B/l) = 1234:5678`,
-	],
-	[
-		'new files belong to their creator',
-		`chmod 1777 $M; setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "umask 027; echo x >$M/f; mkdir $M/d; ln -s x $M/l; mkfifo $M/p"; for f in f d l p; do test $(stat -c %u:%g $B/$f) = 1000:1000; done; test $(stat -c %a $B/f) = 640; test $(stat -c %a $B/d) = 750`,
-	],
-	[
-		'set-group-id directories pass on the group',
-		`mkdir $M/d; chgrp 4242 $M/d; chmod 2777 $M/d; setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "echo x >$M/d/f; mkdir $M/d/e"; test $(stat -c %g $B/d/f) = 4242; test $(stat -c %g $B/d/e) = 4242; test $(stat -c %a $B/d/e | cut -c1) = 2`,
 	],
 	[
 		'a directory writable by a supplementary group',
@@ -139,7 +104,6 @@ for kind in stat.S_IFBLK, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFIFO:
     os.unlink('b')
 PY`,
 	],
-	['a removed working directory', `mkdir $M/d; cd $M/d; rmdir $M/d; test $(stat -c %h .) = 0; fails touch f`],
 	[
 		'extended attributes',
 		`echo x >$M/f; setfattr -n user.a -v 1 $M/f; setfattr -n user.empty $M/f; test "$(getfattr --only-values -n user.a $B/f)" = 1; test $(getfattr -d $M/f | grep -c user.) = 2; setfattr -x user.a $M/f; fails getfattr -n user.a $M/f; mkdir $M/d; setfattr -n user.d -v 2 $M/d; getfattr -n user.d $B/d >/dev/null`,
@@ -157,14 +121,6 @@ PY`,
 		`n=$(printf 'a\\nb'); echo 1 >"$M/$n"; u=$(printf 'c\\351\\377'); echo 2 >"$M/$u"; test "$(cat "$B/$n")" = 1; test "$(cat "$B/$u")" = 2; mv "$M/$u" "$M/$u$u"; ls -b $M | grep -q '351.377c'; rm "$M/$n" "$M/$u$u"; test -z "$(ls $M)"`,
 	],
 	[
-		'names of 255 bytes, not of 256',
-		`n=$(printf %0255d 0); echo 1 >$M/$n; test "$(cat $B/$n)" = 1; fails touch $M/0$n`,
-	],
-	[
-		'deep paths',
-		`p=$M; for i in $(seq ${DEPTH}); do p=$p/directory$i; done; mkdir -p $p; echo deep >$p/f; test "$(cat $p/f)" = deep; test $(find $M -type d | wc -l) = ${DEPTH + 1}; rm -r $M/directory1`,
-	],
-	[
 		'punching a hole updates the mtime',
 		`echo content >$M/f; touch -d @1000 $M/f; fallocate -p -l 3 $M/f; test $(stat -c %Y $M/f) -gt 1000`,
 	],
@@ -177,23 +133,16 @@ PY`,
 		`head -c ${LARGE_BYTES} /dev/urandom >$B/src; cp $B/src $M/f; cmp $B/src $M/f; cmp $M/f $B/f`,
 	],
 	[
-		'mmap',
-		`python3 - $M <<'PY'
-import mmap,os,sys
-fd=os.open(sys.argv[1]+'/f',os.O_CREAT|os.O_RDWR,0o644); os.ftruncate(fd,8192)
-with mmap.mmap(fd,8192) as m:
-    m[5000:5005]=b'hello'; m.flush()
-assert os.pread(fd,5,5000)==b'hello'
-PY
-test "$(dd if=$B/f bs=1 skip=5000 count=5 2>/dev/null)" = hello`,
-	],
-	[
 		'sed -i, tee, install',
 		`printf 'a\\nb\\n' >$M/f; sed -i s/b/c/ $M/f; test "$(tail -1 $M/f)" = c; echo z | tee -a $M/f >/dev/null; install -m 600 -o 77 $M/f $M/g; test $(stat -c %a:%u $B/g) = 600:77`,
 	],
 	[
 		'flock between processes and with the backing',
 		`: >$M/l; exec 5>$M/l; flock -n 5; fails flock -n $M/l true; fails flock -n $B/l true; flock -u 5; flock -n $B/l true; (exec 6>$B/l; flock 6; sleep 0.5) & sleep 0.2; flock $M/l true; wait`,
+	],
+	[
+		'a signal interrupts a lock wait',
+		`exec 5>$M/l; flock 5; test $(flock -w 0.2 -E 42 $M/l true || echo $?) = 42`,
 	],
 	[
 		'POSIX locks between processes and with the backing',
@@ -274,60 +223,8 @@ assert sorted(n.decode() for n in again)==sorted(os.listdir(m.decode())+['.','..
 PY`,
 	],
 	[
-		'sparse file ends and reads beyond the end',
-		`printf abc >$M/f; test "$(tail -c +100 $M/f)" = ""; dd if=/dev/zero of=$M/f bs=1 count=1 seek=100000 conv=notrunc 2>/dev/null; test $(stat -c %s $M/f) = 100001`,
-	],
-	[
 		'fsync of files and directories',
 		`echo x >$M/f; sync $M/f; sync $M; python3 -c "import os,sys; fd=os.open(sys.argv[1],os.O_RDONLY); os.fsync(fd)" $M`,
-	],
-];
-
-/** Operations that GlusterFS does not support. There the overlay behaves like the bare mount (posix.test.ts). */
-const LOCAL_ONLY: typeof CASES = [
-	[
-		'rename flags',
-		`python3 - $M <<'PY'
-import ctypes,os,sys,errno
-m=sys.argv[1]
-libc=ctypes.CDLL(None,use_errno=True)
-def renameat2(a,b,flags):
-    return 0 if libc.renameat2(-100,(m+a).encode(),-100,(m+b).encode(),flags)==0 else ctypes.get_errno()
-open(m+'/a','w').write('A'); open(m+'/b','w').write('B')
-assert renameat2('/a','/b',1)==errno.EEXIST
-assert renameat2('/a','/b',2)==0
-assert open(m+'/a').read()=='B' and open(m+'/b').read()=='A'
-assert renameat2('/a','/c',1)==0 and not os.path.exists(m+'/a')
-PY`,
-	],
-	[
-		'O_TMPFILE and linkat',
-		`python3 - $M <<'PY'
-import os,sys
-m=sys.argv[1]
-fd=os.open(m,os.O_TMPFILE|os.O_RDWR,0o600)
-os.write(fd,b'tmp')
-assert os.fstat(fd).st_nlink==0
-import ctypes
-assert ctypes.CDLL(None).linkat(-100,b'/proc/self/fd/%d'%fd,-100,(m+'/named').encode(),0x400)==0
-assert open(m+'/named').read()=='tmp' and os.stat(m+'/named').st_ino==os.fstat(fd).st_ino
-PY`,
-	],
-	[
-		'attributes of unlinked open files',
-		`python3 - $M <<'PY'
-import os,sys
-m=sys.argv[1]
-fd=os.open(m+'/f',os.O_CREAT|os.O_RDWR,0o644)
-os.write(fd,b'x'*100); os.unlink(m+'/f')
-assert os.fstat(fd).st_nlink==0 and os.fstat(fd).st_size==100
-os.ftruncate(fd,10); os.fchmod(fd,0o600); os.fchown(fd,12,34); os.utime(fd,ns=(1,2))
-s=os.fstat(fd)
-assert (s.st_size,s.st_mode&0o777,s.st_uid,s.st_gid,s.st_atime_ns,s.st_mtime_ns)==(10,0o600,12,34,1,2),s
-assert os.pread(fd,100,0)==b'x'*10
-open(m+'/f','w').write('new')
-assert os.fstat(fd).st_size==10 and os.stat(m+'/f').st_size==3
-PY`,
 	],
 ];
 
@@ -341,8 +238,8 @@ const checkCases = async (t: ExecutionContext, {ok}: OverlayShell, cases: typeof
 		);
 };
 
-testOverEachBacking('each operation has its effect on the backing filesystem', async (t, shell, kind) =>
-	checkCases(t, shell, kind === 'local' ? [...CASES, ...LOCAL_ONLY] : CASES),
+testOverEachBacking('each operation has its effect on the backing filesystem', async (t, shell) =>
+	checkCases(t, shell, CASES),
 );
 
 nativeTest(

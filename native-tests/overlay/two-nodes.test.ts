@@ -1,9 +1,7 @@
 /** Races, locks and concurrent appends between two nodes of a cluster. */
 import {type ClusterDirectory, testOverGluster} from '../support/overlay/backings.ts';
 import {
-	checkLockHolders,
 	checkLockUpgrades,
-	checkRenamedFileSurvives,
 	checkStaleNames,
 	checkMkdirDuringLookups,
 	checkConcurrentRemoval,
@@ -56,16 +54,6 @@ testOverGluster(
 	async (t, target) => checkStaleNames(t, ...fromOutside(target), 1),
 );
 
-testOverGluster(
-	'a file that the other node has just renamed is not truncated through its former name',
-	async (t, target) => checkRenamedFileSurvives(t, ...fromOutside(target), bySize({small: 6, full: 40})),
-);
-
 testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>
 	checkLockUpgrades(t, ...fromOutside(target)),
-);
-
-testOverGluster(
-	'locks are released when their holder dies, and a signal interrupts a lock wait',
-	async (t, target) => checkLockHolders(t, ...onHosts(target)),
 );

@@ -49,8 +49,8 @@ const SUITES: Readonly<Record<string, readonly string[]>> = {
 	'four nodes': ['cluster/frozen-node', 'security/revocation', 'recovery/recover'],
 };
 
-/** These count the machine's namespaces, drop its dentry cache, or need the next FUSE connection number. */
-const EXCLUSIVE = /\/(lab\/lab|overlay\/leaks|gluster\/faults)\./;
+/** These drop the machine's dentry cache, or need the next FUSE connection number. */
+const EXCLUSIVE = /\/(overlay\/leaks|gluster\/faults)\./;
 /** On a saturated machine, these would miss deadlines of hekafsd, or lose leases and so exceed their budgets. */
 const SENSITIVE =
 	/\/(checker\/consistency|membership\/growth|cluster\/(lost-server|restart|request-budgets))\./;

@@ -15,8 +15,6 @@ export const crashWriterPath = fileURLToPath(new URL('./clients/crash-writer.js'
 export const writerPath = fileURLToPath(new URL('./clients/writer.js', import.meta.url));
 /** Timeout for writer.js, which exits by itself after five minutes. */
 export const WRITER_LIMIT_MS = 330_000;
-/** See native-tests/support/clients/probe.ts. */
-export const probePath = fileURLToPath(new URL('./clients/probe.js', import.meta.url));
 /** See native-tests/checker/client.ts. */
 export const checkerClientPath = fileURLToPath(new URL('../checker/client.js', import.meta.url));
 /** See native-tests/support/clients/locks.py. */

@@ -18,17 +18,8 @@ races.py awaited DIRECTORY OTHER ROUNDS
     Creates directories in DIRECTORY while each is looked up continuously through OTHER. Prints the errors of mkdir: [].
 races.py misled DIRECTORY OTHER ROUNDS
     Replaces a file through OTHER while it is open or cached under another name in DIRECTORY. Prints the cases that reached the old file: [].
-races.py backup DIRECTORY OTHER ROUNDS
-    Reads a file in DIRECTORY, renames it through OTHER and immediately writes to the old name, as `echo x > NAME` does. Prints
-    how often that truncated the renamed file: {"emptied": 0}.
 races.py upgrade DIRECTORY OTHER ROUNDS
     Takes a shared flock on both nodes, then upgrades both concurrently. Prints how many upgrades hung: {"stuck": 0}.
-races.py hold DIRECTORY
-    Takes a flock and an fcntl lock, prints "held PID" and holds them until it is killed.
-races.py try DIRECTORY
-    Prints which of the two locks it can take without blocking.
-races.py wait DIRECTORY
-    Prints "waiting PID", blocks on both locks, and prints which it got or that a signal interrupted it.
 """
 import errno, fcntl, json, os, signal, subprocess, sys, threading, time
 
@@ -91,9 +82,6 @@ def append(directory, client, begin, lines):
         if n % 10 == 9:
             os.close(fd)
             fd = os.open(path, os.O_WRONLY | os.O_APPEND)
-
-
-KINDS = (('flock', fcntl.flock), ('fcntl', fcntl.lockf))
 
 
 def replace(directory, client, begin, rounds):
@@ -297,68 +285,6 @@ def misled(directory, other, rounds):
     print(json.dumps(sorted(wrong)))
 
 
-def open_both(directory):
-    # One file per kind, because flock and fcntl locks conflict in GlusterFS.
-    return [open(os.path.join(directory, f'lock-{name}'), 'a+') for name, _take in KINDS]
-
-
-def take_both(files, how):
-    got = []
-    for file, (name, take) in zip(files, KINDS):
-        try:
-            take(file, fcntl.LOCK_EX | how)
-            got.append(name)
-        except BlockingIOError:
-            pass
-        except InterruptedError:
-            got.append('interrupted')
-            break
-    return got
-
-
-def hold(directory):
-    files = open_both(directory)
-    got = take_both(files, fcntl.LOCK_NB)
-    print(f'held {os.getpid()}' if len(got) == 2 else f'only {got}', flush=True)
-    time.sleep(60)
-
-
-def try_both(directory):
-    print(' '.join(take_both(open_both(directory), fcntl.LOCK_NB)))
-
-
-def interrupted(_signal, _frame):
-    raise InterruptedError
-
-
-def wait(directory):
-    signal.signal(signal.SIGUSR1, interrupted)
-    files = open_both(directory)
-    # After this line only the lock call sleeps, so the test can interrupt it as soon as the process is asleep.
-    print(f'waiting {os.getpid()}', flush=True)
-    print(' '.join(take_both(files, 0)), flush=True)
-
-
-def backup(directory, other, rounds):
-    emptied = 0
-    for n in range(rounds):
-        name, aside = f'config {n}', f'config {n}.bak'
-        with open(os.path.join(other, name), 'w') as file:
-            file.write('precious')
-        # In every second round the file stays open on this node.
-        reading = open(os.path.join(directory, name))
-        reading.read()
-        if n % 2 == 0:
-            reading.close()
-        os.rename(os.path.join(other, name), os.path.join(other, aside))
-        with open(os.path.join(directory, name), 'w') as file:
-            file.write('next')
-        reading.close()
-        with open(os.path.join(other, aside)) as file:
-            emptied += file.read() != 'precious'
-    print(json.dumps({'emptied': emptied}))
-
-
 def upgrade(directory, other, rounds):
     def upgrade_lock(file):
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -391,14 +317,12 @@ def main():
         'directories': directories,
         'trees': trees,
     }
-    pairs = {'awaited': awaited, 'misled': misled, 'backup': backup, 'upgrade': upgrade}
+    pairs = {'awaited': awaited, 'misled': misled, 'upgrade': upgrade}
     if kind in kinds:
         client, begin, count = rest
         kinds[kind](directory, client, float(begin), int(count))
-    elif kind in pairs:
-        pairs[kind](directory, rest[0], int(rest[1]))
     else:
-        {'hold': hold, 'try': try_both, 'wait': wait}[kind](directory)
+        pairs[kind](directory, rest[0], int(rest[1]))
 
 
 main()

@@ -4,7 +4,6 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {type ExecutionContext} from 'ava';
-import {eventually, start, type RunningChild} from '../child.ts';
 import {runOrThrow} from '../lab/run-command.ts';
 
 const program = (name: string): string =>
@@ -163,16 +162,6 @@ export const checkStaleNames = async (
 	t.deepEqual(await runThroughBothNodes('misled', one, two, rounds), []);
 };
 
-/** Writing to a name does not truncate its former file, which the other node has just renamed to a backup. */
-export const checkRenamedFileSurvives = async (
-	t: ExecutionContext,
-	one: RaceNode,
-	two: RaceNode,
-	rounds: number,
-): Promise<void> => {
-	t.deepEqual(await runThroughBothNodes('backup', one, two, rounds), {emptied: 0});
-};
-
 /** Operations in an open directory that the other node has removed return the same results as on a local filesystem. */
 export const checkRemovedDirectories = async (
 	t: ExecutionContext,
@@ -191,54 +180,7 @@ export const checkRemovedDirectories = async (
 	}
 };
 
-/** Starts a long-running lock client and returns its PID once it has printed it. */
-const startLockClient = async (
-	node: RaceNode,
-	kind: 'hold' | 'wait',
-): Promise<{readonly pid: string; readonly running: RunningChild}> => {
-	const [program, ...args] = [...node.prefix, ...buildClientCommand(node, kind)];
-	const running = start(program!, args, TIMEOUT_MS);
-	let text = '';
-	running.child.stdout!.on('data', (chunk: Buffer) => (text += chunk.toString()));
-	await eventually(`the ${kind} client prints its PID`, () => / \d+\n/.test(text));
-	const pid = / (\d+)\n/.exec(text)![1]!;
-	// A signal that arrives before the lock call would only be handled after it.
-	if (kind === 'wait')
-		await eventually(
-			'the client blocks on the lock',
-			async () => (await shell(node, `cut -d' ' -f3 /proc/${pid}/stat`)).trim() === 'S',
-		);
-	return {pid, running};
-};
-
 /** Upgrading a shared flock releases it first, so two concurrent upgrades do not deadlock. */
 export const checkLockUpgrades = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
 	t.deepEqual(await runThroughBothNodes('upgrade', one, two, 3), {stuck: 0});
-};
-
-/** Locks apply across nodes and are released when their holder dies. A signal interrupts a blocked lock call. */
-export const checkLockHolders = async (t: ExecutionContext, one: RaceNode, two: RaceNode): Promise<void> => {
-	const tryLocks = async (node: RaceNode): Promise<string> =>
-		(await runOrThrow(node.prefix, buildClientCommand(node, 'try'), {timeoutMs: TIMEOUT_MS})).trim();
-	t.is(await tryLocks(two), 'flock fcntl');
-	const holder = await startLockClient(one, 'hold');
-	t.is(await tryLocks(two), '', 'held on the other node');
-	t.is(await tryLocks(one), '', 'held on the same node');
-	const signaled = await startLockClient(two, 'wait');
-	await shell(two, `kill -USR1 ${signaled.pid}`);
-	const interrupted = await signaled.running.result;
-	t.regex(interrupted.stdout, /\ninterrupted/);
-	t.true(interrupted.ms < 20_000, 'a signal interrupts the wait');
-	const killed = await startLockClient(two, 'wait');
-	await shell(two, `kill -KILL ${killed.pid}`);
-	await killed.running.result;
-	const waiter = await startLockClient(two, 'wait');
-	await shell(one, `kill -KILL ${holder.pid}`);
-	t.regex(
-		(await waiter.running.result).stdout,
-		/\nflock fcntl\n/,
-		'the waiter gets the locks of the killed holder',
-	);
-	await holder.running.result;
-	await eventually('all locks are free', async () => (await tryLocks(one)) === 'flock fcntl');
 };

@@ -8,31 +8,24 @@ import {Errno} from '../../../src/system/posix/errno.ts';
 import {close, O, openat} from '../../../src/system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
 import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
-import {SLOT, DATA_CAPACITY, type MemoryState} from './memory-state.ts';
+import {SLOT, type MemoryState} from './memory-state.ts';
 
 const {user} = workerData as {readonly user: MemoryState};
 const slots = new Int32Array(user.slots);
-const data = new Uint8Array(user.data);
 
-const INODES = {root: 1, local: 2, plain: 3, counter: 4, data: 5, appearing: 6, hang: 7} as const;
+const INODES = {root: 1, local: 2, plain: 3, counter: 4, appearing: 5, hang: 6} as const;
 type InodeName = keyof typeof INODES;
 const HOUR_MS = 3_600_000;
-/** `data` needs a nonzero timeout, or the kernel would send GETATTR for every read(2). */
-const attrTimeoutMs = (nodeid: number): number =>
-	nodeid === INODES.counter ? HOUR_MS : nodeid === INODES.data ? 1000 : 0;
+const attrTimeoutMs = (nodeid: number): number => (nodeid === INODES.counter ? HOUR_MS : 0);
 const findInodeName = (nodeid: number): InodeName | undefined =>
 	(Object.keys(INODES) as InodeName[]).find(name => INODES[name] === nodeid);
 
-const readContent = (nodeid: number): Buffer => {
-	switch (nodeid) {
-		case INODES.counter:
-			return Buffer.from('x'.repeat(Atomics.load(slots, SLOT.counter)));
-		case INODES.data:
-			return Buffer.from(user.data, 0, Atomics.load(slots, SLOT.dataSize));
-		default:
-			return Buffer.from(`${findInodeName(nodeid) ?? ''}\n`);
-	}
-};
+const readContent = (nodeid: number): Buffer =>
+	Buffer.from(
+		nodeid === INODES.counter
+			? 'x'.repeat(Atomics.load(slots, SLOT.counter))
+			: `${findInodeName(nodeid) ?? ''}\n`,
+	);
 
 const statx = Buffer.alloc(STATX_SIZE);
 const attributes = (nodeid: number): AttrReply => {
@@ -78,16 +71,11 @@ const ops: FilesystemOps = {
 		if ((nodeid as number | undefined) === undefined) return Errno.ENOENT;
 		if (nodeid === INODES.appearing && Atomics.load(slots, SLOT.appearing) === 0)
 			return {...entry(nodeid), nodeid: 0, entryTimeoutMs: HOUR_MS};
-		Atomics.add(slots, SLOT.lookups, 1);
 		return entry(nodeid);
 	},
-	forget: (_nodeid, nlookup) => void Atomics.add(slots, SLOT.forgets, nlookup),
+	forget: () => undefined,
 	getattr: (_caller, nodeid) => attributes(nodeid),
-	setattr: (_caller, nodeid, change) => {
-		if (nodeid !== INODES.data) return Errno.EROFS;
-		if (change.size !== undefined) Atomics.store(slots, SLOT.dataSize, Number(change.size));
-		return attributes(nodeid);
-	},
+	setattr: refuse,
 	readlink: () => Errno.EINVAL,
 	symlink: refuse,
 	mknod: refuse,
@@ -98,23 +86,14 @@ const ops: FilesystemOps = {
 	link: refuse,
 	create: refuse,
 	tmpfile: unsupported,
-	open: (_caller, nodeid) => {
-		Atomics.add(slots, SLOT.opens, 1);
-		return {fh: nodeid, openFlags: 0};
-	},
+	open: (_caller, nodeid) => ({fh: nodeid, openFlags: 0}),
 	read: (_caller, nodeid, _fh, offset, _flags, into) => {
 		const bytes = readContent(nodeid).subarray(Number(offset));
 		return bytes.copy(into);
 	},
-	write: (_caller, nodeid, _fh, offset, _flags, bytes) => {
-		const end = Number(offset) + bytes.length;
-		if (nodeid !== INODES.data || end > DATA_CAPACITY) return Errno.ENOSPC;
-		data.set(bytes, Number(offset));
-		if (end > Atomics.load(slots, SLOT.dataSize)) Atomics.store(slots, SLOT.dataSize, end);
-		return bytes.length;
-	},
+	write: refuse,
 	flush: () => 0,
-	release: () => void Atomics.add(slots, SLOT.releases, 1),
+	release: () => undefined,
 	fsync: () => 0,
 	opendir: () => ({fh: 0, openFlags: 0}),
 	readdir: (_caller, _nodeid, _fh, offset, sink) => {

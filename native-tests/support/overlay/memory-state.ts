@@ -8,33 +8,21 @@ export const SLOT = {
 	hung: 1,
 	/** Size of the file `counter`. */
 	counter: 2,
-	/** Size of `data`. */
-	dataSize: 3,
-	lookups: 4,
-	forgets: 5,
-	opens: 6,
-	releases: 7,
-	undone: 8,
+	undone: 3,
 	/** Whether `appearing` exists. */
-	appearing: 9,
+	appearing: 4,
 } as const;
 const SLOT_COUNT = 16;
-export const DATA_CAPACITY = 4 << 20;
 
 export interface MemoryState {
 	readonly slots: SharedArrayBuffer;
-	readonly data: SharedArrayBuffer;
 	/** A lookup of `stuck` opens this FIFO, which blocks the thread inside the kernel. */
 	readonly fifo: string;
 }
 
 /** Allocates the shared state, with hanging enabled. */
 export const createMemoryState = (fifo = '/dev/null'): MemoryState => {
-	const state = {
-		slots: new SharedArrayBuffer(4 * SLOT_COUNT),
-		data: new SharedArrayBuffer(DATA_CAPACITY),
-		fifo,
-	};
+	const state = {slots: new SharedArrayBuffer(4 * SLOT_COUNT), fifo};
 	new Int32Array(state.slots)[SLOT.hanging] = 1;
 	return state;
 };
