@@ -3,7 +3,7 @@ import {chmodSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {hekafsdPath, hfsConfigPath, repositoryPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/lab/run-command.ts';
 
 const helper = path.join(repositoryPath, 'packaging/mount.hekafs');
@@ -55,7 +55,7 @@ nativeTest(['root', 'fuse'], 'rejects unsupported options with the exit codes of
 	t.is(daemon.mountedType(), undefined, '-f mounts nothing');
 });
 
-nativeTest(['root', 'fuse'], 'the unmount helper leaves another daemon alone', async t => {
+soakTest(['root', 'fuse'], 'the unmount helper leaves another daemon alone', async t => {
 	await using one = new LocalDaemon();
 	await using other = new LocalDaemon();
 	await one.start();

@@ -5,7 +5,7 @@ import {type ExecutionContext} from 'ava';
 import {LIST_TREE} from '../support/clients/tree-listing.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'attr'] as const;
@@ -42,7 +42,7 @@ const start = async (
 	return {sh, json};
 };
 
-nativeTest(NEEDS, 'apply changes only the files that differ, and their access only on request', async t => {
+soakTest(NEEDS, 'apply changes only the files that differ, and their access only on request', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, json} = await start(t, daemon);
 	await sh(`mkdir mnt/p mnt/p/.git src/.git; touch src/.git/HEAD mnt/p/extra; echo same | tee src/same >mnt/p/same
@@ -100,7 +100,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a bad archive or a full disk changes nothing, and no symlink is followed', async t => {
+soakTest(NEEDS, 'a bad archive or a full disk changes nothing, and no symlink is followed', async t => {
 	await using daemon = new LocalDaemon();
 	t.is((await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=4g', 'none', daemon.backing])).exitCode, 0);
 	await using _disk = {
@@ -183,7 +183,7 @@ nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all reject
 	t.is(await sh('cat mnt/p/*'), 'one\n'.repeat(3));
 });
 
-nativeTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in time', async t => {
+soakTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in time', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	folder.file(

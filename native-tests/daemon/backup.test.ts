@@ -83,7 +83,7 @@ soakTest(NEEDS, 'tar.gz and tar archives restore completely', async t => {
 	}
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'restore without --delete retains extra files, and an interrupted restore can be rerun',
 	async t => {
@@ -154,7 +154,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is changed', async t => {
+soakTest(NEEDS, 'damaged and hostile archives are refused before anything is changed', async t => {
 	await using daemon = await startPopulatedDaemon(t);
 	const at = (name: string): string => path.join(daemon.directory, name);
 	t.is((await daemon.hfs('backup', at('all.tar.zst'))).exitCode, 0);
@@ -250,7 +250,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a backup waits for a file that is being rewritten', async t => {
+soakTest(NEEDS, 'a backup waits for a file that is being rewritten', async t => {
 	await using daemon = await startPopulatedDaemon(t);
 	const writer = spawn('sh', [
 		'-c',
@@ -270,7 +270,7 @@ nativeTest(NEEDS, 'a backup waits for a file that is being rewritten', async t =
 	}
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'backup and restore report a full disk, missing permission, a missing program or a bad path, and clean up',
 	async t => {

@@ -6,7 +6,7 @@ import {type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
 import {setOf} from '../../test/support/sample-set.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {asNobody, hekafsdPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
@@ -18,7 +18,7 @@ nativeTest(NEEDS, 'refuses to start without root', async t => {
 	t.regex(running.output(), /must run as root[^]*sudo/);
 });
 
-nativeTest(NEEDS, 'refuses to start without /dev/fuse', async t => {
+soakTest(NEEDS, 'refuses to start without /dev/fuse', async t => {
 	await using daemon = new LocalDaemon();
 	// Mounts an empty tmpfs over /dev in a private mount namespace.
 	const running = daemon.spawn(
@@ -38,7 +38,7 @@ nativeTest(NEEDS, 'refuses to start without /dev/fuse', async t => {
 	t.regex(running.output(), /\/dev\/fuse[^]*modprobe fuse/);
 });
 
-nativeTest(NEEDS, 'mounts although its port is in use, and names the process', async t => {
+soakTest(NEEDS, 'mounts although its port is in use, and names the process', async t => {
 	await using daemon = new LocalDaemon();
 	const server = createServer();
 	t.teardown(() => void server.close());
@@ -76,7 +76,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it unchanged', async t => {
+soakTest(NEEDS, 'refuses a state file from a newer version and leaves it unchanged', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.state);
 	const file = path.join(daemon.state, 'state.json');
@@ -93,7 +93,7 @@ nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it uncha
 	t.is(daemon.mountedType(), undefined);
 });
 
-nativeTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
+soakTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.stop();
@@ -120,7 +120,7 @@ nativeTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has 
 	await daemon.start();
 });
 
-nativeTest(NEEDS, 'refuses a state path that is a file', async t => {
+soakTest(NEEDS, 'refuses a state path that is a file', async t => {
 	await using daemon = new LocalDaemon();
 	writeFileSync(daemon.state, '');
 	const running = daemon.spawn();
@@ -128,7 +128,7 @@ nativeTest(NEEDS, 'refuses a state path that is a file', async t => {
 	t.regex(running.output(), /--state/);
 });
 
-nativeTest(NEEDS, 'a full state disk fails the first start but not a later one', async t => {
+soakTest(NEEDS, 'a full state disk fails the first start but not a later one', async t => {
 	await using daemon = new LocalDaemon();
 	const full = path.join(daemon.directory, 'full');
 	mkdirSync(full);
@@ -154,7 +154,7 @@ nativeTest(NEEDS, 'a full state disk fails the first start but not a later one',
 	}
 });
 
-nativeTest(NEEDS, 'a full backing returns ENOSPC to the writer and stays usable', async t => {
+soakTest(NEEDS, 'a full backing returns ENOSPC to the writer and stays usable', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=64k', 'none', daemon.backing]);
 	try {
@@ -184,7 +184,7 @@ nativeTest(NEEDS, 'refuses unknown flags and invalid values, naming the correct 
 	}
 });
 
-nativeTest(NEEDS, 'refuses a missing backend directory', async t => {
+soakTest(NEEDS, 'refuses a missing backend directory', async t => {
 	await using daemon = new LocalDaemon();
 	const running = daemon.spawn({'--backend': `local:${daemon.directory}/absent`});
 	t.is((await running.ended).exitCode, 7, running.output());

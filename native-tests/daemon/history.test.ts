@@ -3,7 +3,7 @@
  * leaking them.
  */
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -69,7 +69,7 @@ nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', as
 	t.is(found.stdout, '');
 });
 
-nativeTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {
+soakTest(NEEDS, 'leaves the last free space of a local backend to the files', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', daemon.backing]);
 	try {

@@ -6,7 +6,7 @@ import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -107,7 +107,7 @@ const findProcesses = (text: string): string[] =>
 		}
 	});
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'every kind of change to a matching file runs the hook, with the paths and a clean environment',
 	async t => {
@@ -165,7 +165,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a looping hook is killed with its children at its time limit, and delays no file operation',
 	async t => {
@@ -200,7 +200,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a failing hook is retried, then reported and suspended until the next change or its repair',
 	async t => {
@@ -250,7 +250,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'changes missed during downtime, or a run interrupted by kill -9, cause one run after the restart',
 	async t => {

@@ -3,7 +3,7 @@ import {mkdirSync, rmSync, writeFileSync} from 'node:fs';
 import {dirname} from 'node:path';
 import {eventually, start} from '../support/child.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -73,7 +73,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, "a rename's record describes the moved file, even if that is replaced at once", async t => {
+soakTest(NEEDS, "a rename's record describes the moved file, even if that is replaced at once", async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const renames = `import os; [os.rename(name, 'f') for name in 'abc']`;
@@ -87,7 +87,7 @@ nativeTest(NEEDS, "a rename's record describes the moved file, even if that is r
 	);
 });
 
-nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -9 is shown', async t => {
+soakTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -9 is shown', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('echo 1 > "$1"/a');
@@ -114,7 +114,7 @@ nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -
 	t.true(after[5]!.counter! > before[3]!.counter!);
 });
 
-nativeTest(NEEDS, 'the next hekafsd writes the records that a killed one had not flushed', async t => {
+soakTest(NEEDS, 'the next hekafsd writes the records that a killed one had not flushed', async t => {
 	await using daemon = new LocalDaemon();
 	const killed = await daemon.start();
 	// A file in place of the journal directory makes every journal write fail.
@@ -135,7 +135,7 @@ nativeTest(NEEDS, 'the next hekafsd writes the records that a killed one had not
 	);
 });
 
-nativeTest(NEEDS, 'log --follow streams new records', async t => {
+soakTest(NEEDS, 'log --follow streams new records', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('echo 1 > "$1"/a');
@@ -159,7 +159,7 @@ nativeTest(NEEDS, 'log --follow streams new records', async t => {
 	);
 });
 
-nativeTest(NEEDS, '.hekafs/version shows the version vector after a change', async t => {
+soakTest(NEEDS, '.hekafs/version shows the version vector after a change', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const version = async (): Promise<string> => (await daemon.shell('cat "$1"/.hekafs/version')).stdout;

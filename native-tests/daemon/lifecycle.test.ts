@@ -4,12 +4,12 @@
 import {mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-nativeTest(NEEDS, 'SIGTERM unmounts cleanly with files open', async t => {
+soakTest(NEEDS, 'SIGTERM unmounts cleanly with files open', async t => {
 	await using daemon = new LocalDaemon();
 	const running = await daemon.start();
 	const holder = daemon.shell('exec 3>"$1"/held; echo ready >&3; sleep 5', {timeoutMs: 8000});
@@ -22,7 +22,7 @@ nativeTest(NEEDS, 'SIGTERM unmounts cleanly with files open', async t => {
 	await holder;
 });
 
-nativeTest(NEEDS, 'SIGTERM during startup leaves no mount', async t => {
+soakTest(NEEDS, 'SIGTERM during startup leaves no mount', async t => {
 	await using daemon = new LocalDaemon();
 	const running = daemon.spawn();
 	await waitFor(() => Promise.resolve(daemon.mountedType() === 'fuse.hekafs'), {
@@ -34,7 +34,7 @@ nativeTest(NEEDS, 'SIGTERM during startup leaves no mount', async t => {
 	t.is(daemon.mountedType(), undefined);
 });
 
-nativeTest(NEEDS, 'a second instance refuses to start and names the running one', async t => {
+soakTest(NEEDS, 'a second instance refuses to start and names the running one', async t => {
 	await using daemon = new LocalDaemon();
 	const first = await daemon.start();
 	const second = daemon.spawn();
@@ -43,7 +43,7 @@ nativeTest(NEEDS, 'a second instance refuses to start and names the running one'
 	t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0, 'the first instance keeps running');
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a different --run does not allow sharing the state directory or mount point of a running daemon',
 	async t => {

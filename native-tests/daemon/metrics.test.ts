@@ -2,7 +2,7 @@
 import {setTimeout} from 'node:timers/promises';
 import {queryControl} from '../../src/cluster/api/control-client.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** Returns the value of a sample, or NaN if it is missing. */
@@ -20,7 +20,7 @@ const fetchMetrics = async (daemon: LocalDaemon): Promise<string> => {
 	return queryControl('/metrics', {socketPath: `${daemon.run}/control.sock`});
 };
 
-nativeTest(['root', 'fuse'], 'operations are counted by kind and result, and timed', async t => {
+soakTest(['root', 'fuse'], 'operations are counted by kind and result, and timed', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const before = await fetchMetrics(daemon);
@@ -61,7 +61,7 @@ nativeTest(
 	},
 );
 
-nativeTest(['root', 'fuse'], 'refusals are counted under the first reason in the reason file', async t => {
+soakTest(['root', 'fuse'], 'refusals are counted under the first reason in the reason file', async t => {
 	await using daemon = new LocalDaemon();
 	// This node is not a cluster member, so it finds no filesystem.
 	await daemon.start({'--backend': 'gluster'});

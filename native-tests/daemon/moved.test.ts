@@ -5,9 +5,9 @@
 import {GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 
-nativeTest(['root', 'fuse', 'gluster'], 'mv produces one journal record and one rejection', async t => {
+soakTest(['root', 'fuse', 'gluster'], 'mv produces one journal record and one rejection', async t => {
 	await using lab = await GlusterLab.create();
 	await lab.prepare(1);
 	await lab.start(1);

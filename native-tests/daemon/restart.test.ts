@@ -9,7 +9,7 @@ import {copyBuild, prependCode} from '../support/daemon/other-build.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type PythonClient, startPython, KILL_TOLERANT_ENV} from '../support/clients/python.ts';
-import {nativeTest, soakTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -78,7 +78,7 @@ const checkClientsSurvive = async (
 	await check(running.output());
 };
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'reload preserves open, unlinked and mapped files, locks, lock waiters, listings and working directories',
 	async t =>
@@ -105,7 +105,7 @@ const waitForAttemptsReset = async (daemon: LocalDaemon): Promise<void> => {
 	});
 };
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'a daemonized hekafsd restarts automatically after SIGKILL and SIGABRT',
 	async t => {
@@ -132,7 +132,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	"a takeover retains the mount's kernel request timeout, even if the sysctl has changed",
 	async t => {
@@ -237,7 +237,7 @@ os.write(fd, sys.argv[2].encode())
 try: os.close(fd); print('saved')
 except OSError as error: print(error.strerror)`;
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'content staged for a validator survives a restart and is not committed early',
 	async t => {
@@ -283,7 +283,7 @@ while not ended:
     time.sleep(0.01)
 print('refused', refused > 0, flush=True)`;
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'validators keep rejecting during a reload, even if stored in the filesystem itself',
 	async t => {

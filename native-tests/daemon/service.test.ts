@@ -5,7 +5,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {repositoryPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {runCommand} from '../support/lab/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -58,7 +58,7 @@ class NotifySocket implements AsyncDisposable {
 
 const NEEDS = ['root', 'fuse'] as const;
 
-nativeTest(NEEDS, 'sends READY once mounted, then watchdog pings, then STOPPING', async t => {
+soakTest(NEEDS, 'sends READY once mounted, then watchdog pings, then STOPPING', async t => {
 	await using daemon = new LocalDaemon();
 	await using manager = new NotifySocket(path.join(daemon.directory, 'notify'), daemon.mountpoint);
 	await manager.waitUntilBound();
@@ -84,7 +84,7 @@ nativeTest(NEEDS, 'sends READY once mounted, then watchdog pings, then STOPPING'
 	t.is(manager.count('STOPPING=1'), 1);
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'handles an abstract socket, a watchdog for another PID and a missing service manager',
 	async t => {

@@ -45,7 +45,7 @@ const kill = async ({child, ended}: DaemonProcess): Promise<void> => {
 };
 
 for (const [part, change] of Object.entries({workers: makeIncompatible, 'main thread': changeMainBundle}))
-	nativeTest(
+	soakTest(
 		NEEDS,
 		`after a crash, a hekafsd with other code in its ${part} logs why it cannot take over and remounts`,
 		async t => {
@@ -60,7 +60,7 @@ for (const [part, change] of Object.entries({workers: makeIncompatible, 'main th
 		},
 	);
 
-nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
+soakTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
 	await using daemon = new LocalDaemon();
 	const program = copyBuild(daemon.directory);
 	const running = await daemon.start({}, {program});

@@ -57,7 +57,7 @@ soakTest(NEEDS, 'restores random states exactly, and undoes a restore', async t 
 	t.is(await sh(`set -- "$1"/../past; ${LIST_TREE}`), tree);
 });
 
-nativeTest(NEEDS, 'previews large binary files, and refuses a path that never existed', async t => {
+soakTest(NEEDS, 'previews large binary files, and refuses a path that never existed', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon);
 	await sh('head -c 1M /dev/zero >"$1"/binary');
@@ -67,7 +67,7 @@ nativeTest(NEEDS, 'previews large binary files, and refuses a path that never ex
 	t.regex(await hfs(6, 'restore', `${daemon.mountpoint}/*`, '--at', at, '--yes'), /exists neither now nor/);
 });
 
-nativeTest(NEEDS, 'previews and restores one directory from a line of the log', async t => {
+soakTest(NEEDS, 'previews and restores one directory from a line of the log', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs} = await start(t, daemon);
 	await sh('cd "$1"; mkdir -p p/d; for f in p/d/a p/d/b other; do echo port=1 >$f; done; chmod 750 p');
@@ -118,7 +118,7 @@ write(); print(f"@{time.time():.3f}"); write()'`);
 	);
 });
 
-nativeTest(NEEDS, 'restores the whole tree while an idle process has a written file open', async t => {
+soakTest(NEEDS, 'restores the whole tree while an idle process has a written file open', async t => {
 	await using daemon = new LocalDaemon();
 	const {sh, hfs, record} = await start(t, daemon);
 	await sh(`cd "$1"; echo 1 >f; mkfifo ../ready ../done
@@ -169,7 +169,7 @@ for i in range(${bySize({small: 700, full: 3000})}):
 	t.is(await sh(LIST_TREE), last.tree);
 });
 
-nativeTest(NEEDS, 'begins with the files that exist, and continues after a reload and a restart', async t => {
+soakTest(NEEDS, 'begins with the files that exist, and continues after a reload and a restart', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.exec(['sh', '-c', CHANGE_RANDOMLY, 'sh', daemon.backing, 'old', '200']);
 	const {sh, hfs, record} = await start(t, daemon);

@@ -8,7 +8,7 @@ import {type ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
-import {nativeTest, soakTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -100,7 +100,7 @@ soakTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'command validators accept, reject and time out, and their children are killed with them',
 	async t => {
@@ -130,7 +130,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'looping validators delay neither sentinels nor other files, and their writers time out',
 	async t => {
@@ -172,7 +172,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, '--validator-failure accept commits content when the validator fails', async t => {
+soakTest(NEEDS, '--validator-failure accept commits content when the validator fails', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	folder.validator('exits.mjs', ['*.txt'], 'process.exit(3)');
@@ -184,7 +184,7 @@ nativeTest(NEEDS, '--validator-failure accept commits content when the validator
 	t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n');
 });
 
-nativeTest(NEEDS, 'kill -9 of hekafsd leaves no validator process', async t => {
+soakTest(NEEDS, 'kill -9 of hekafsd leaves no validator process', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	folder.validator('idle.mjs', ['*.txt'], 'return');
@@ -205,40 +205,36 @@ const isAlive = (pid: number): boolean => {
 	}
 };
 
-nativeTest(
-	NEEDS,
-	'unusable plugin files are skipped with a reason, which --check-config reports',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const folder = new PluginFolder(daemon);
-		folder.file('syntax.mjs', 'export default (');
-		folder.file('nothing.mjs', 'export const paths = ["*"];');
-		folder.file('pathless.js', 'module.exports = () => undefined;');
-		folder.file('open.mjs', 'export const paths = ["*"]; export default () => undefined;', 0o666);
-		folder.file('headless', '#!/bin/sh\nexit 0\n', 0o755);
-		folder.file('README', 'no plugin');
-		folder.file('common.js', 'module.exports = () => undefined; module.exports.paths = ["c/*"];');
-		const check = async () =>
-			daemon.exec([process.execPath, ...hekafsd(daemon), '--plugins', folder.directory, '--check-config']);
-		const checked = await check();
-		t.is(checked.exitCode, 2);
-		for (const pattern of [
-			/syntax\.mjs: .*Unexpected/,
-			/nothing\.mjs: the default export is not a function/,
-			/pathless\.js: names no paths/,
-			/open\.mjs: .* is writable by its group or by all users.*chmod go-w/,
-			/headless: names no paths.*hekafs-paths/,
-		])
-			t.regex(checked.stderr, pattern);
-		t.notRegex(checked.stderr, /README|common/);
-		const running = await daemon.start(folder.flags);
-		await waitForLog(running, /validator syntax\.mjs failed to load/);
-		t.is((await write(daemon, 'a', 'x')).exitCode, 0);
-		for (const name of ['syntax.mjs', 'nothing.mjs', 'pathless.js', 'open.mjs', 'headless'])
-			folder.remove(name);
-		t.like(await check(), {exitCode: 0, stderr: ''});
-		t.regex((await check()).stdout, /^validator +common\.js +c\/\*$/m);
-	},
-);
+soakTest(NEEDS, 'unusable plugin files are skipped with a reason, which --check-config reports', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	folder.file('syntax.mjs', 'export default (');
+	folder.file('nothing.mjs', 'export const paths = ["*"];');
+	folder.file('pathless.js', 'module.exports = () => undefined;');
+	folder.file('open.mjs', 'export const paths = ["*"]; export default () => undefined;', 0o666);
+	folder.file('headless', '#!/bin/sh\nexit 0\n', 0o755);
+	folder.file('README', 'no plugin');
+	folder.file('common.js', 'module.exports = () => undefined; module.exports.paths = ["c/*"];');
+	const check = async () =>
+		daemon.exec([process.execPath, ...hekafsd(daemon), '--plugins', folder.directory, '--check-config']);
+	const checked = await check();
+	t.is(checked.exitCode, 2);
+	for (const pattern of [
+		/syntax\.mjs: .*Unexpected/,
+		/nothing\.mjs: the default export is not a function/,
+		/pathless\.js: names no paths/,
+		/open\.mjs: .* is writable by its group or by all users.*chmod go-w/,
+		/headless: names no paths.*hekafs-paths/,
+	])
+		t.regex(checked.stderr, pattern);
+	t.notRegex(checked.stderr, /README|common/);
+	const running = await daemon.start(folder.flags);
+	await waitForLog(running, /validator syntax\.mjs failed to load/);
+	t.is((await write(daemon, 'a', 'x')).exitCode, 0);
+	for (const name of ['syntax.mjs', 'nothing.mjs', 'pathless.js', 'open.mjs', 'headless'])
+		folder.remove(name);
+	t.like(await check(), {exitCode: 0, stderr: ''});
+	t.regex((await check()).stdout, /^validator +common\.js +c\/\*$/m);
+});
 
 const hekafsd = (daemon: LocalDaemon): string[] => [hekafsdPath, ...daemon.flags()];

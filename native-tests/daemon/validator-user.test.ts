@@ -70,7 +70,7 @@ for (const mode of [0o755, 0o700]) {
 	);
 }
 
-nativeTest(NEEDS, '--validator-user selects an account, or root', async t => {
+soakTest(NEEDS, '--validator-user selects an account, or root', async t => {
 	for (const [user, expected] of [
 		['nobody', /^Uid: 65534 65534 65534 65534 Gid: 65534 .*CapEff: 0+ /],
 		['root', /^Uid: 0 0 0 0 .*CapEff: 0*[1-9a-f]/],
@@ -103,7 +103,7 @@ nativeTest(NEEDS, "validators and their children read the tree with the validato
 		t.regex(await readRejection(daemon, name), /^readable cat: .*private: Permission denied$/, name);
 });
 
-nativeTest(NEEDS, '--check-config works if only root can reach Node, HekaFS and the validators', async t => {
+soakTest(NEEDS, '--check-config works if only root can reach Node, HekaFS and the validators', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	installReporters(folder);
@@ -118,7 +118,7 @@ nativeTest(NEEDS, '--check-config works if only root can reach Node, HekaFS and 
 	t.is(result.stdout.match(/^validator /gm)?.length, 4);
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'--check-config reports an unknown user and validators that the user cannot read',
 	async t => {
@@ -143,7 +143,7 @@ nativeTest(
 const listChildren = (pid: number): number[] =>
 	readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1').split(' ').filter(Boolean).map(Number);
 
-nativeTest(NEEDS, 'an unresponsive validator dies with the process that started it', async t => {
+soakTest(NEEDS, 'an unresponsive validator dies with the process that started it', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	// Without this listener, only the parent-death signal ends the process.

@@ -8,7 +8,7 @@ import path from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -182,7 +182,7 @@ nativeTest(NEEDS, 'accepted content is in the backing when close returns', async
 	t.is(await read(daemon, '.hekafs/rejected'), '');
 });
 
-nativeTest(NEEDS, 'staged content is visible only to its writer until it is accepted', async t => {
+soakTest(NEEDS, 'staged content is visible only to its writer until it is accepted', async t => {
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	const output = await runPython(
@@ -198,7 +198,7 @@ nativeTest(NEEDS, 'staged content is visible only to its writer until it is acce
 	t.is(output, `${OLD} 10 ${OLD}\n${after} ${after.length} ${after}\nok`);
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'appends through two handles both survive, as do times and modes set before close',
 	async t => {
@@ -225,7 +225,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'when several commands write one file, each close validates the content so far and the final content counts',
 	async t => {
@@ -263,7 +263,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discarded on unmap', async t => {
+soakTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discarded on unmap', async t => {
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
@@ -286,7 +286,7 @@ nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discar
 	t.is(readBacking(daemon, 'a.json'), '{"NEW":1}\n');
 });
 
-nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching name', async t => {
+soakTest(NEEDS, 'an open file is validated once it is renamed to a matching name', async t => {
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	t.is(
@@ -299,7 +299,7 @@ nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching na
 	t.is(readBacking(daemon, 'a.json'), '[1]');
 });
 
-nativeTest(NEEDS, 'unlocking commits the content written under the lock', async t => {
+soakTest(NEEDS, 'unlocking commits the content written under the lock', async t => {
 	await using daemon = new LocalDaemon();
 	await startWithValidator(daemon);
 	t.is(
@@ -312,7 +312,7 @@ nativeTest(NEEDS, 'unlocking commits the content written under the lock', async 
 	);
 });
 
-nativeTest(NEEDS, 'adding or removing a validator takes effect without a restart', async t => {
+soakTest(NEEDS, 'adding or removing a validator takes effect without a restart', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	const running = await daemon.start(folder.flags);
@@ -394,7 +394,7 @@ nativeTest(NEEDS, 'hfs_config validate runs the matching validators and saves no
 	t.notRegex((await daemon.hfs('log')).stdout, /a\.json/);
 });
 
-nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their mode is fixed', async t => {
+soakTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their mode is fixed', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	const install = (mode: number): void => {
@@ -424,7 +424,7 @@ nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their
 const REMOVE = 'A = M + "/a.json"; os.unlink(A)';
 const CREATE = 'fd = os.open(A, os.O_RDWR | os.O_CREAT | os.O_EXCL)';
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a removed file is restored by whichever call reports the rejection of its replacement',
 	async t => {

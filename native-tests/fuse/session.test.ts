@@ -4,6 +4,7 @@ import test from 'ava';
 import {eventually, run, start, type RunningChild} from '../support/child.ts';
 import {waitForExitCodes, isMounted, withMount} from '../support/overlay/memory-mount.ts';
 import {SLOT} from '../support/overlay/memory-state.ts';
+import {soakTest} from '../support/requirements.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
 	await withMount(t, {}, async ({mountpoint, session, problems}) => {
@@ -59,7 +60,7 @@ test.serial('a hung operation does not block others, and its late result is undo
 	});
 });
 
-test.serial("replies before the kernel's request timeout would abort the mount", async t => {
+soakTest(['root', 'fuse'], "replies before the kernel's request timeout would abort the mount", async t => {
 	const requestLimits = {defaultS: 15, maxS: 15};
 	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
 		const late = [start('flock', [`${mountpoint}/plain`, 'true']), start('stat', [`${mountpoint}/hang1`])];
@@ -70,23 +71,33 @@ test.serial("replies before the kernel's request timeout would abort the mount",
 	});
 });
 
-test.serial('removes a mount that the kernel aborted while the main thread was blocked', async t => {
-	const requestLimits = {defaultS: 15, maxS: 15};
-	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
-		const errorFile = `${mountpoint}.told`;
-		const client = start('sh', ['-c', 'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"', mountpoint, errorFile]);
-		// Blocks the main thread, which would otherwise reply to overdue requests.
-		const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
-		for (let i = 0; i < 600 && !fs.existsSync(errorFile); i++) Atomics.wait(sleepSlot, 0, 0, 100);
-		t.regex(fs.readFileSync(errorFile, 'utf8'), /connection abort/);
-		fs.unlinkSync(errorFile);
-		t.is(await session.closed, 'aborted');
-		await eventually('the mount is gone', () => !isMounted(mountpoint));
-		await client.result;
-	});
-});
+soakTest(
+	['root', 'fuse'],
+	'removes a mount that the kernel aborted while the main thread was blocked',
+	async t => {
+		const requestLimits = {defaultS: 15, maxS: 15};
+		await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
+			const errorFile = `${mountpoint}.told`;
+			const client = start('sh', [
+				'-c',
+				'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"',
+				mountpoint,
+				errorFile,
+			]);
+			// Blocks the main thread, which would otherwise reply to overdue requests.
+			const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+			for (let i = 0; i < 600 && !fs.existsSync(errorFile); i++) Atomics.wait(sleepSlot, 0, 0, 100);
+			t.regex(fs.readFileSync(errorFile, 'utf8'), /connection abort/);
+			fs.unlinkSync(errorFile);
+			t.is(await session.closed, 'aborted');
+			await eventually('the mount is gone', () => !isMounted(mountpoint));
+			await client.result;
+		});
+	},
+);
 
-test.serial(
+soakTest(
+	['root', 'fuse'],
 	'with 64 hung operations, local requests still work and the pool grows, then shrinks',
 	async t => {
 		await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, slots, release}) => {
@@ -109,7 +120,7 @@ test.serial(
 	},
 );
 
-test.serial('a pool at its size limit still replies to every request', async t => {
+soakTest(['root', 'fuse'], 'a pool at its size limit still replies to every request', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 3, deadlineMs: 5000}, async ({mountpoint, session}) => {
 		const hung = Array.from({length: 12}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
 		t.is((await run('cat', [`${mountpoint}/local`], 4000)).stdout, 'local\n');

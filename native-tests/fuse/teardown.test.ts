@@ -27,7 +27,7 @@ const countFuseDescriptors = (): number =>
 	}).length;
 
 /** Number of mount and unmount cycles. HEKAFS_MOUNT_ROUNDS overrides it. */
-const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? bySize({small: 10, full: 40}));
+const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? bySize({small: 2, full: 40}));
 
 test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and no thread`, async t => {
 	const round = async (i: number): Promise<void> =>

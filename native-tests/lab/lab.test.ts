@@ -1,26 +1,22 @@
 /** Tests the lab itself: private disks, commands that time out, and the reaping of orphans. */
 import {existsSync} from 'node:fs';
 import {Lab} from '../support/lab/lab.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-nativeTest(
-	LAB,
-	'a host has its own /run, /etc, /srv and hostname, and the machine is not touched',
-	async t => {
-		await using lab = await Lab.up(1);
-		const h1 = lab.host(1);
-		t.is((await h1.run(['hostname'])).trim(), 'h1');
-		for (const directory of ['/run', '/etc/hekafs', '/srv', '/var/lib/hekafs', '/var/log/hekafs', '/mnt']) {
-			await h1.writeFile(`${directory}/of-the-lab`, 'private\n');
-			t.is(await h1.readFile(`${directory}/of-the-lab`), 'private\n');
-			t.false(existsSync(`${directory}/of-the-lab`), directory);
-		}
-		t.regex(await h1.readFile('/etc/passwd'), /^root:/m);
-	},
-);
+soakTest(LAB, 'a host has its own /run, /etc, /srv and hostname, and the machine is not touched', async t => {
+	await using lab = await Lab.up(1);
+	const h1 = lab.host(1);
+	t.is((await h1.run(['hostname'])).trim(), 'h1');
+	for (const directory of ['/run', '/etc/hekafs', '/srv', '/var/lib/hekafs', '/var/log/hekafs', '/mnt']) {
+		await h1.writeFile(`${directory}/of-the-lab`, 'private\n');
+		t.is(await h1.readFile(`${directory}/of-the-lab`), 'private\n');
+		t.false(existsSync(`${directory}/of-the-lab`), directory);
+	}
+	t.regex(await h1.readFile('/etc/passwd'), /^root:/m);
+});
 
-nativeTest(
+soakTest(
 	LAB,
 	'exec reports exit code, output and timeout, and kills all processes of a timed-out command',
 	async t => {
@@ -36,7 +32,7 @@ nativeTest(
 	},
 );
 
-nativeTest(LAB, 'init reaps the orphans of daemons', async t => {
+soakTest(LAB, 'init reaps the orphans of daemons', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
 	await h1.shell('(sleep 0.1 &) ; (sh -c "exit 3" &)');

@@ -14,7 +14,7 @@ import {
 } from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
-import {IS_FULL_SIZE} from '../support/size.ts';
+import {HAS_SOAK_TESTS, IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -148,7 +148,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.startServing(3);
 		await cluster.host(1).writeFile(`${ROOT}/kept`, 'all the time\n');
-		await checkPartitionAt(t, cluster, 'before:decide');
+		if (HAS_SOAK_TESTS) await checkPartitionAt(t, cluster, 'before:decide');
 		await checkPartitionAt(t, cluster, 'before:writeRecord');
 	},
 );

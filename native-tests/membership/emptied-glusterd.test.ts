@@ -13,7 +13,7 @@ import {Cluster, fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../supp
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -28,7 +28,7 @@ const emptyGlusterd = async (host: Host, retained = 'nothing'): Promise<void> =>
 	await host.startGlusterd();
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a server keeps working, and the remedy restores its UUID, peers and data volumes',
 	async t => {

@@ -11,7 +11,7 @@ import {
 	PAUSE_DIRECTORY,
 } from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** The step after the fenced heal and before the decision. */
@@ -34,7 +34,7 @@ const leaveUnhealed = async (cluster: Cluster, name: string): Promise<void> => {
 	for (const host of [h1, h2]) await waitForSentinel(host, 'writable', true);
 };
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'retiring a dead server heals the others; after a rollback, that server is healed when it returns',
 	async t => {

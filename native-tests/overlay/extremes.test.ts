@@ -4,7 +4,7 @@
 import {testOverEachBacking} from '../support/overlay/backings.ts';
 import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 
 /** HEKAFS_ENTRIES overrides this. GlusterFS takes several minutes to create 100,000 files. */
 const ENTRIES = bySize({small: {local: 10_000, GlusterFS: 80}, full: {local: 100_000, GlusterFS: 1000}});
@@ -39,20 +39,21 @@ os.unlink(back + '/go')
 print(int(changer.communicate()[0]) > 20)
 `;
 
-testOverEachBacking('a large directory is listed while it changes', async (t, {ok}, kind) => {
-	const entries = Number(process.env['HEKAFS_ENTRIES'] ?? ENTRIES[kind]);
-	// On a cluster, a change that bypasses the overlay would appear only after a scan.
-	const changed = kind === 'local' ? '$B/d' : '$M/d';
-	await ok(`mkdir $M/d; cd ${changed}; touch go; seq -f n%0200.0f 0 ${entries - 1} | xargs touch`, 240_000);
-	t.is(
-		await ok(
-			`python3 - $M/d ${changed} ${entries} <<'PY'
+if (HAS_SOAK_TESTS)
+	testOverEachBacking('a large directory is listed while it changes', async (t, {ok}, kind) => {
+		const entries = Number(process.env['HEKAFS_ENTRIES'] ?? ENTRIES[kind]);
+		// On a cluster, a change that bypasses the overlay would appear only after a scan.
+		const changed = kind === 'local' ? '$B/d' : '$M/d';
+		await ok(`mkdir $M/d; cd ${changed}; touch go; seq -f n%0200.0f 0 ${entries - 1} | xargs touch`, 240_000);
+		t.is(
+			await ok(
+				`python3 - $M/d ${changed} ${entries} <<'PY'
 ${LIST_WHILE_CHANGING}PY`,
-			120_000,
-		),
-		'True',
-	);
-});
+				120_000,
+			),
+			'True',
+		);
+	});
 
 nativeTest(
 	['root', 'fuse'],

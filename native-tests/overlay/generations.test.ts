@@ -1,6 +1,7 @@
 /** Tests switching to a new generation of the backing mount, and the overlay's resource use at scale. */
 import test from 'ava';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay/overlay-under-test.ts';
+import {soakTest} from '../support/requirements.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
 
 /**
@@ -126,7 +127,7 @@ test.serial('a missing root is refused and the previous generation stays in use'
 	});
 });
 
-test.serial('descriptors are bounded however many directories there are', async t => {
+soakTest(['root', 'fuse'], 'descriptors are bounded however many directories there are', async t => {
 	await withOverlay(t, async ({ok, stats}) => {
 		await ok(
 			'cd $B; seq -f d%g 3000 | xargs mkdir; seq -f d%g/f 3000 | xargs touch; find $M -type f | wc -l | grep -qx 3000',
@@ -135,7 +136,7 @@ test.serial('descriptors are bounded however many directories there are', async 
 	});
 });
 
-test.serial('eight processes work concurrently in one directory', async t => {
+soakTest(['root', 'fuse'], 'eight processes work concurrently in one directory', async t => {
 	await withOverlay(t, async ({ok, stats}) => {
 		await ok(
 			`for p in 1 2 3 4 5 6 7 8; do (

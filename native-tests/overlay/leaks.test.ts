@@ -7,7 +7,7 @@ import {
 	type OverlayUnderTest,
 	withOverlay,
 } from '../support/overlay/overlay-under-test.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
 
 const checkAllReleased = async (t: ExecutionContext, {ok, stats}: OverlayUnderTest): Promise<void> => {
@@ -39,14 +39,12 @@ const checkDescriptorsReleased = async (
 };
 
 /** Registers a test over a local directory and over one brick. The counts are internal, so no hekafsd can be used. */
-const testOverEachBacking = (
+const soakOverEachBacking = (
 	title: string,
 	body: (t: ExecutionContext, overlay: OverlayUnderTest) => Promise<void>,
 ): void => {
-	nativeTest(['root', 'fuse'], `local: ${title}`, async t =>
-		withOverlay(t, async overlay => body(t, overlay)),
-	);
-	nativeTest(['root', 'fuse', 'gluster'], `GlusterFS: ${title}`, async t => {
+	soakTest(['root', 'fuse'], `local: ${title}`, async t => withOverlay(t, async overlay => body(t, overlay)));
+	soakTest(['root', 'fuse', 'gluster'], `GlusterFS: ${title}`, async t => {
 		await using lab = await GlusterLab.create();
 		await lab.prepare(1);
 		await lab.start(1);
@@ -56,7 +54,7 @@ const testOverEachBacking = (
 	});
 };
 
-testOverEachBacking('releases inodes that the kernel forgets', async (t, overlay) => {
+soakOverEachBacking('releases inodes that the kernel forgets', async (t, overlay) => {
 	const {ok, stats} = overlay;
 	const before = await stats();
 	await ok(
@@ -102,7 +100,7 @@ time.sleep(0.3)
 os.kill(0, 9)
 `;
 
-testOverEachBacking(
+soakOverEachBacking(
 	'releases locks that were granted, refused, waited for or held by a killed process',
 	async (t, overlay) => {
 		const {ok, stats} = overlay;

@@ -4,7 +4,7 @@ import {testOverEachBacking} from '../support/overlay/backings.ts';
 import {type OverlayShell} from '../support/overlay/overlay-shell.ts';
 import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 
 /** Over GlusterFS, each call looks up every component of its path on the servers. */
 const {APPENDS, ENTRIES, LARGE_BYTES} = bySize({
@@ -228,6 +228,9 @@ PY`,
 	],
 ];
 
+/** Over GlusterFS, these cases make most of the requests. CI runs them over a local directory only. */
+const SLOW = /^(git$|sqlite$|tar$|readdir |large writes|O_APPEND )/;
+
 /** Runs each case in a directory of its own. */
 const checkCases = async (t: ExecutionContext, {ok}: OverlayShell, cases: typeof CASES): Promise<void> => {
 	for (const [n, [operation, script]] of cases.entries())
@@ -238,8 +241,12 @@ const checkCases = async (t: ExecutionContext, {ok}: OverlayShell, cases: typeof
 		);
 };
 
-testOverEachBacking('each operation has its effect on the backing filesystem', async (t, shell) =>
-	checkCases(t, shell, CASES),
+testOverEachBacking('each operation has its effect on the backing filesystem', async (t, shell, kind) =>
+	checkCases(
+		t,
+		shell,
+		kind === 'local' || HAS_SOAK_TESTS ? CASES : CASES.filter(([title]) => !SLOW.test(title)),
+	),
 );
 
 nativeTest(

@@ -10,7 +10,7 @@ import {
 	checkOneWinner,
 	type RaceNode,
 } from '../support/clients/races.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 
 type NodePair = [RaceNode, RaceNode];
 
@@ -33,27 +33,29 @@ testOverGluster(
 	async (t, target) => checkOneWinner(t, onHosts(target), bySize({small: 3, full: 30})),
 );
 
-testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
-	checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
-);
-
 testOverGluster('renaming a directory over an empty one works as a lock', async (t, target) =>
 	checkRenameLock(t, onHosts(target), bySize({small: 5, full: 25})),
-);
-
-testOverGluster('concurrent rm -rf of one tree reports no error', async (t, target) =>
-	checkConcurrentRemoval(t, onHosts(target), bySize({small: 2, full: 10})),
 );
 
 testOverGluster('mkdir succeeds while the other node polls for the directory', async (t, target) =>
 	checkMkdirDuringLookups(t, ...fromOutside(target), bySize({small: 40, full: 400})),
 );
 
-testOverGluster(
-	'a name does not resolve to its former file, even if that is open or cached under another name',
-	async (t, target) => checkStaleNames(t, ...fromOutside(target), 1),
-);
+if (HAS_SOAK_TESTS) {
+	testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
+		checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
+	);
 
-testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>
-	checkLockUpgrades(t, ...fromOutside(target)),
-);
+	testOverGluster('concurrent rm -rf of one tree reports no error', async (t, target) =>
+		checkConcurrentRemoval(t, onHosts(target), bySize({small: 2, full: 10})),
+	);
+
+	testOverGluster(
+		'a name does not resolve to its former file, even if that is open or cached under another name',
+		async (t, target) => checkStaleNames(t, ...fromOutside(target), 1),
+	);
+
+	testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>
+		checkLockUpgrades(t, ...fromOutside(target)),
+	);
+}

@@ -5,7 +5,7 @@ import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {listArchived} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -42,7 +42,7 @@ const startScrubbed = async (
 	return cluster;
 };
 
-nativeTest(NEEDS, 'a server that has restarted is scrubbed', async t => {
+soakTest(NEEDS, 'a server that has restarted is scrubbed', async t => {
 	const cluster = await startScrubbed(t, AUTOMATIC_SCRUBS);
 	const h2 = cluster.host(2);
 	await stopHekafsd(cluster.daemon(h2));

@@ -4,7 +4,7 @@ import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {bySize, IS_FULL_SIZE} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS, IS_FULL_SIZE} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -36,6 +36,7 @@ nativeTest(
 			'A lost or damaged brick',
 		);
 		await cluster.waitUntilHealed();
+		if (!HAS_SOAK_TESTS) return;
 
 		// A frozen brick still has a process, so it must be detected as unresponsive.
 		const [frozen] = last.processes('glusterfsd');

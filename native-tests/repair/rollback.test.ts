@@ -3,7 +3,7 @@ import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../supp
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -30,52 +30,50 @@ const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number>
 	return clocks?.find(clock => clock.server === node.uuid)?.at ?? 0;
 };
 
-nativeTest(
-	NEEDS,
-	'a rolled-back server is rebuilt without resurrecting files, and a rollback of all servers is accepted',
-	async t => {
-		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
-		const {hosts} = cluster.lab;
-		const [h1, h2] = hosts as [Host, Host];
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 6); do echo old > $i; done`);
-		await cluster.waitForIdenticalBricks(hosts);
-		for (const host of hosts) await stopHekafsd(cluster.daemon(host));
-		await Promise.all(hosts.map(takeSnapshot));
-		await Promise.all(hosts.map(async host => cluster.start(host)));
-		await cluster.waitUntilHealed();
+nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', async t => {
+	await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
+	const {hosts} = cluster.lab;
+	const [h1, h2] = hosts as [Host, Host];
+	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 6); do echo old > $i; done`);
+	await cluster.waitForIdenticalBricks(hosts);
+	for (const host of hosts) await stopHekafsd(cluster.daemon(host));
+	await Promise.all(hosts.map(takeSnapshot));
+	await Promise.all(hosts.map(async host => cluster.start(host)));
+	await cluster.waitUntilHealed();
 
-		// h1 may learn of the stamp in the snapshot only now, so its present view is no baseline.
-		const [, before] = await readStamp(h2, SNAPSHOT);
-		await h1.shell(`cd ${ROOT}/d && rm 1 2 3 && echo new > 4 && mkdir ../later && echo new > ../later/5`);
-		await waitFor(async () => (await fetchRollbackStamp(h2, h1)) > before, {
-			intervalMs: 500,
-			what: 'the others know that the brick of h2 has changed',
-		});
-		await stopHekafsd(cluster.daemon(h2));
-		await restoreSnapshot(h2);
-		await cluster.start(h2);
-		await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
-			what: 'h2 logs the rollback',
-		});
-		// If the first mount takes longer than START_GRACE_MS, reads come from the mirror, which was restored too.
-		await waitForSentinel(h2, 'writable', true);
-		t.is(await h2.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
-		await waitFor(async () => (await fetchStatus(h1)).set?.epoch === hosts.length + 2, {
-			intervalMs: 500,
-			what: 'h2 has left and joined again',
-		});
-		await cluster.waitUntilHealed();
-		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '3\nnew\nnew\n');
+	// h1 may learn of the stamp in the snapshot only now, so its present view is no baseline.
+	const [, before] = await readStamp(h2, SNAPSHOT);
+	await h1.shell(`cd ${ROOT}/d && rm 1 2 3 && echo new > 4 && mkdir ../later && echo new > ../later/5`);
+	await waitFor(async () => (await fetchRollbackStamp(h2, h1)) > before, {
+		intervalMs: 500,
+		what: 'the others know that the brick of h2 has changed',
+	});
+	await stopHekafsd(cluster.daemon(h2));
+	await restoreSnapshot(h2);
+	await cluster.start(h2);
+	await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
+		what: 'h2 logs the rollback',
+	});
+	// If the first mount takes longer than START_GRACE_MS, reads come from the mirror, which was restored too.
+	await waitForSentinel(h2, 'writable', true);
+	t.is(await h2.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
+	await waitFor(async () => (await fetchStatus(h1)).set?.epoch === hosts.length + 2, {
+		intervalMs: 500,
+		what: 'h2 has left and joined again',
+	});
+	await cluster.waitUntilHealed();
+	t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '3\nnew\nnew\n');
+	await runHfsConfig(h1, 'verify');
+	if (!HAS_SOAK_TESTS) return;
 
-		for (const host of hosts) await stopHekafsd(cluster.daemon(host));
-		await Promise.all(hosts.map(restoreSnapshot));
-		await Promise.all(hosts.map(async host => cluster.start(host)));
-		await cluster.waitUntilHealed();
-		t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '6\nold\n');
-		t.is((await fetchStatus(h1)).set?.epoch, hosts.length);
-		await runHfsConfig(h1, 'verify');
-	},
-);
+	// A rollback of all servers is accepted.
+	for (const host of hosts) await stopHekafsd(cluster.daemon(host));
+	await Promise.all(hosts.map(restoreSnapshot));
+	await Promise.all(hosts.map(async host => cluster.start(host)));
+	await cluster.waitUntilHealed();
+	t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4`), '6\nold\n');
+	t.is((await fetchStatus(h1)).set?.epoch, hosts.length);
+});
 
 soakTest(
 	NEEDS,

@@ -16,6 +16,7 @@ import {
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {HAS_SOAK_TESTS} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -188,6 +189,6 @@ nativeTest(
 		);
 		await runHfsConfig(h1, 'quarantine', 'purge', '--all');
 		t.deepEqual(await listQuarantine(h2), []);
-		await readDuringRepair(t, cluster, h2);
+		if (HAS_SOAK_TESTS) await readDuringRepair(t, cluster, h2);
 	},
 );

@@ -87,7 +87,7 @@ nativeTest(NEEDS, 'the budget leaves room on ext4 for the largest server set', a
 	t.deepEqual(await runPython(h1, script, (await inBrick(h1, 'pwd')).trim()), ['ok', 'ok', 'ok']);
 });
 
-nativeTest(NEEDS, 'oversized files are named, and refuse changes until the attribute is removed', async t => {
+soakTest(NEEDS, 'oversized files are named, and refuse changes until the attribute is removed', async t => {
 	const cluster = await onExt4(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await inTree(h1, 'mkdir -p old/d/sub; cd old; echo old | tee f g d/f');

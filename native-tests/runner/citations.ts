@@ -47,8 +47,13 @@ export const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 
 /** The sections whose commands only the tests of `soak` execute. */
 export const RUN_IN_SOAK = [
+	'docs/guides/MIGRATING.md, 1. Collect the files',
+	'docs/guides/MIGRATING.md, 2. Import the files',
+	'docs/guides/MIGRATING.md, 3. Redirect programs',
+	'docs/guides/NODES.md, An emptied glusterd directory',
 	'docs/guides/NODES.md, Replacing a lost server',
 	'docs/guides/NODES.md, New addresses for all nodes',
+	'docs/guides/RECOVERY.md, Recovering a cluster',
 	'docs/guides/RECOVERY.md, Recovering from a backup',
 	'docs/guides/TROUBLESHOOTING.md, Damaged replicas',
 	'docs/guides/TROUBLESHOOTING.md, Two filesystems',
