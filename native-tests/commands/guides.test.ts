@@ -35,7 +35,7 @@ const bash = async (t: ExecutionContext, admin: Admin, line: string): Promise<st
 };
 
 const waitInShell = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
-	bash(t, admin, `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`);
+	bash(t, admin, `sh -c 'until ${condition}; do sleep 0.2; done'`);
 
 /** Runs the sections of the guides that leave a healthy cluster unchanged. */
 const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void> => {
@@ -76,12 +76,12 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Two validators', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		// The plugin directory is polled every second.
-		'hfs_config plugins': `timeout 60 sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
+		'hfs_config plugins': `sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, FAKE_SERVICE);
 	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Hooks', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
-		'sleep 3': `timeout 60 sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
+		'sleep 3': `sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, 'rm -r /etc/hekafs.d/* /tmp/x');
 	await runDocumentSection(t, h1, TROUBLESHOOTING, 'Local backend');

@@ -130,10 +130,10 @@ nativeTest(
 		t.is(status.exitCode, 5, status.stderr);
 		for (const writer of writers) await checkWriterReleased(t, writer);
 		await waitFor(() => running.output().includes('aborting the mount'), {what: 'the abort is logged'});
-		await killed.start();
-		t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 		next.child.kill('SIGCONT');
 		t.is((await late.shell('cat "$1"/file')).stdout, 'x', next.output());
 		t.is(lateWriter.output(), 'uses\n');
+		await killed.start();
+		t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 	},
 );

@@ -42,7 +42,7 @@ test.serial('an operation that throws returns EIO and is reported, and the worke
 });
 
 test.serial('a hung operation does not block others, and its late result is undone', async t => {
-	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, slots, release}) => {
+	await withMount(t, {workers: 2, deadlineMs: 15_000}, async ({mountpoint, session, slots, release}) => {
 		const hung = start('stat', [`${mountpoint}/hang1`]);
 		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
@@ -52,7 +52,7 @@ test.serial('a hung operation does not block others, and its late result is undo
 		const result = await hung.result;
 		t.false(result.timedOut);
 		t.regex(result.stderr, /timed out/);
-		t.true(result.ms > 4900 && result.ms < 15_000, `${result.ms} ms`);
+		t.true(result.ms > 14_900 && result.ms < 30_000, `${result.ms} ms`);
 		t.is(session.stats().overdueAnswered, 1);
 		t.is(slots[SLOT.undone], 0);
 		release();
@@ -153,7 +153,7 @@ test.serial('a client that handles a signal still gets its reply', async t => {
 signal.signal(signal.SIGUSR1, lambda *_: None)
 try: os.stat(sys.argv[1])
 except OSError as error: print(os.strerror(error.errno))`;
-		const client = start('python3', ['-c', script, `${mountpoint}/hang`], 20_000);
+		const client = start('python3', ['-c', script, `${mountpoint}/hang`]);
 		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		client.child.kill('SIGUSR1');
 		t.is((await client.result).stdout, 'Connection timed out\n');

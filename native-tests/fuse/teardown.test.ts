@@ -64,9 +64,10 @@ test.serial('unmounts with operations hung', async t => {
 test.serial('a thread that hangs in a system call does not block the unmount', async t => {
 	const fifo = path.join(os.tmpdir(), `hekafs-fuse-fifo-${process.pid}`);
 	t.is((await run('mkfifo', [fifo])).code, 0);
-	await withMount(t, {workerData: createMemoryState(fifo)}, async ({mountpoint, session}) => {
+	const state = createMemoryState(fifo);
+	await withMount(t, {workerData: state}, async ({mountpoint, session}) => {
 		const stuck = start('stat', [`${mountpoint}/stuck`]);
-		await eventually('the request is in flight', () => session.stats().inFlight === 1);
+		await eventually('the lookup hangs', () => new Int32Array(state.slots)[SLOT.hung] === 1);
 		const startMs = performance.now();
 		await session.unmount();
 		t.true(performance.now() - startMs < 30_000);

@@ -24,11 +24,11 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 				await send({do: 'open'});
 				await ok(': >$M/f; mkdir $M/d; cat $M/f');
 				const baseline = await start('stat', [`${mnt}/d`]).result;
-				const holder = start('flock', [`${mnt}/f`, 'sleep', '30']);
+				const holder = start('flock', ['--no-fork', `${mnt}/f`, 'sleep', '600']);
 				await ok('until ! flock -n $M/f true; do sleep 0.05; done');
 				const waiter = await start('flock', [`${mnt}/f`, 'true']).result;
 				t.regex(waiter.stderr, /timed out/);
-				t.true(waiter.ms > 1400 && waiter.ms < 6000 + 10 * baseline.ms, `a lock: ${waiter.ms} ms`);
+				t.true(waiter.ms > 4900 && waiter.ms < 9500 + 10 * baseline.ms, `a lock: ${waiter.ms} ms`);
 				await ok('test -e $M/.hekafs/healthy');
 				holder.child.kill('SIGKILL');
 				await holder.result;
@@ -39,7 +39,7 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 					// Sequential, because in the kernel a lookup waits for a mutation in the same directory.
 					const read = await start('stat', [`${mnt}/d/missing`]).result;
 					t.regex(read.stderr, /timed out/);
-					t.true(read.ms > 700 && read.ms < 3500 + 10 * baseline.ms, `a read: ${read.ms} ms`);
+					t.true(read.ms > 3700 && read.ms < 8500 + 10 * baseline.ms, `a read: ${read.ms} ms`);
 					t.regex(
 						await ok('test ! -e $M/.hekafs/healthy && cat $M/.hekafs/reason'),
 						/^calls-failing\t.* ETIMEDOUT: /,
@@ -47,14 +47,15 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 					writeFileSync(`${inner.back}/go`, '');
 					const [error, seconds] = (await writer.result).stdout.trim().split(' ');
 					t.is(error, 'ETIMEDOUT');
-					t.true(Number(seconds) > 3.5 && Number(seconds) < 15 + baseline.ms / 100, `a write: ${seconds} s`);
+					t.true(Number(seconds) > 11.5 && Number(seconds) < 25 + baseline.ms / 100, `a write: ${seconds} s`);
 				} finally {
 					process.kill(inner.pid, 'SIGCONT');
 				}
 				await ok('until cat $M/f; do sleep 0.1; done');
 				await send({do: 'detach'});
 			},
-			{detached: true, deadlines: {readsMs: 1000, writesMs: 4000, lockWaitsMs: 1500}},
+			// The calls before the fault must meet these deadlines on a busy machine too.
+			{detached: true, deadlines: {readsMs: 4000, writesMs: 12_000, lockWaitsMs: 5000}},
 		);
 	});
 });

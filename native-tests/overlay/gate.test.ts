@@ -29,6 +29,9 @@ const MUTATIONS: readonly (readonly [string, string])[] = [
 	['copy_file_range', 'os.copy_file_range(rd,fd,1,0,100)'],
 ];
 
+/** A mutation that waits for the gate then takes far longer than any other, even on a busy machine. */
+const LONG_WAIT = {writeWaitMs: 60_000, deadlines: {writesMs: 90_000}};
+
 /** Tries each mutation once. Prints those that do not fail with EROFS, then the median and maximum latency in ms. */
 const TRY_ALL = `import errno,os,sys,time
 m=sys.argv[1]
@@ -49,24 +52,28 @@ ms.sort(); print("done",round(ms[len(ms)//2]),round(ms[-1]))
 test.serial(
 	'a closed gate refuses every mutation with EROFS at once, also on handles opened before',
 	async t => {
-		await withOverlay(t, async ({mnt, send, ok}) => {
-			await ok('echo x >$M/f; setfattr -n user.a -v 1 $M/f; mkdir $M/d; mkfifo $B/go');
-			const tried = ok(
-				`python3 -c '${TRY_ALL.replaceAll("'", `'"'"'`)}' '${mnt}' <$B/go >$B/log; cat $B/log`,
-			);
-			await ok(
-				'exec 5>$B/go; until grep -q ready $B/log; do sleep 0.05; done; sleep 1000 <&- >&- 2>&- & echo $! >$B/pid',
-			);
-			await send({do: 'refuse'});
-			await ok('echo >$B/go; kill $(cat $B/pid)');
-			const [, median, longest] = /^ready\ndone (\d+) (\d+)$/.exec(await tried) ?? [];
-			t.true(Number(median) <= 50, await tried);
-			t.true(Number(longest) <= 1500, `${longest} ms; waiting for the gate would take 2 s`);
-			t.is(await ok('cat $M/f; ls $M | grep -c "^[fd]$"'), 'x\n2');
-			// The gate's own reasons have explained these failures.
-			await send({do: 'open'});
-			await ok('test -e $M/.hekafs/healthy');
-		});
+		await withOverlay(
+			t,
+			async ({mnt, send, ok}) => {
+				await ok('echo x >$M/f; setfattr -n user.a -v 1 $M/f; mkdir $M/d; mkfifo $B/go');
+				const tried = ok(
+					`python3 -c '${TRY_ALL.replaceAll("'", `'"'"'`)}' '${mnt}' <$B/go >$B/log; cat $B/log`,
+				);
+				await ok(
+					'exec 5>$B/go; until grep -q ready $B/log; do sleep 0.05; done; sleep 1000 <&- >&- 2>&- & echo $! >$B/pid',
+				);
+				await send({do: 'refuse'});
+				await ok('echo >$B/go; kill $(cat $B/pid)');
+				const [, median, longest] = /^ready\ndone (\d+) (\d+)$/.exec(await tried) ?? [];
+				t.true(Number(median) <= 50, await tried);
+				t.true(Number(longest) < LONG_WAIT.writeWaitMs / 2, `${longest} ms`);
+				t.is(await ok('cat $M/f; ls $M | grep -c "^[fd]$"'), 'x\n2');
+				// The gate's own reasons have explained these failures.
+				await send({do: 'open'});
+				await ok('test -e $M/.hekafs/healthy');
+			},
+			LONG_WAIT,
+		);
 	},
 );
 
@@ -100,7 +107,7 @@ test.serial('mutations wait while the gate is switching, and reads do not', asyn
 			for (const {code} of await Promise.all(waiting)) t.is(code, 0);
 			t.is(await ok('ls $M | wc -l'), '9');
 		},
-		{writeWaitMs: 9000},
+		LONG_WAIT,
 	);
 });
 

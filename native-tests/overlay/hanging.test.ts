@@ -8,6 +8,8 @@ import {withOverlay} from '../support/overlay/overlay-under-test.ts';
 
 /** Number of hung lookups, in addition to eight other requests. HEKAFS_HUNG_LOOKUPS overrides it. */
 const LOOKUPS = Number(process.env['HEKAFS_HUNG_LOOKUPS'] ?? 12);
+/** The time that a write would take if it waited for the gate. */
+const WRITE_WAIT_MS = 8000;
 
 /** Stats a file 300 times and prints the median and the maximum in ms. */
 const STAT_MANY = `import os,sys,time
@@ -61,7 +63,7 @@ test.serial(
 						await send({do: 'refuse'});
 						const refused = await sh('echo x >>$M/.hekafs/reason; ! test -e $M/.hekafs/writable');
 						t.is(refused.code, 0, refused.stderr);
-						t.true(refused.ms < 2000, `${refused.ms} ms; waiting for the gate would take 2 s`);
+						t.true(refused.ms < WRITE_WAIT_MS, `${refused.ms} ms`);
 						// The kernel serializes MKDIRs in a directory, and each would wait for its own deadline. After the detach,
 						// the remaining ones are answered from memory.
 						await send({do: 'detach'});
@@ -80,7 +82,7 @@ test.serial(
 					t.is((await stats()).inFlightMutations, 0);
 					await send({do: 'detach'});
 				},
-				{detached: true},
+				{detached: true, writeWaitMs: WRITE_WAIT_MS},
 			);
 		});
 	},

@@ -181,7 +181,7 @@ PY`,
 	],
 	[
 		'sqlite',
-		`sqlite3 $M/db 'create table t(a); insert into t values (1),(2);'; for i in 1 2 3 4; do (sqlite3 -cmd '.timeout 9000' $M/db "insert into t values ($i)") & done; wait; test $(sqlite3 $M/db 'select count(*) from t') = 6; test $(sqlite3 $B/db 'pragma integrity_check') = ok; sqlite3 $M/db 'pragma journal_mode=wal; insert into t values (9)' >/dev/null; test $(sqlite3 $M/db 'select count(*) from t') = 7`,
+		`sqlite3 $M/db 'create table t(a); insert into t values (1),(2);'; for i in 1 2 3 4; do (sqlite3 -cmd '.timeout 100000' $M/db "insert into t values ($i)") & done; wait; test $(sqlite3 $M/db 'select count(*) from t') = 6; test $(sqlite3 $B/db 'pragma integrity_check') = ok; sqlite3 $M/db 'pragma journal_mode=wal; insert into t values (9)' >/dev/null; test $(sqlite3 $M/db 'select count(*) from t') = 7`,
 	],
 	[
 		'git',

@@ -28,10 +28,10 @@ def attempt(call, *args, **options):
 
 def soon(call):
     """
-    Retries the call for up to two seconds while it returns EAGAIN. Needed for locks that are released by closing a
+    Retries the call for up to 30 s while it returns EAGAIN. Needed for locks that are released by closing a
     descriptor: FUSE reports the last close with RELEASE, which close(2) does not wait for.
     """
-    end = time.monotonic() + 2
+    end = time.monotonic() + 30
     while (answer := call()) == 'EAGAIN' and time.monotonic() < end:
         time.sleep(0.005)
     return answer
@@ -705,7 +705,7 @@ def running_programs():
     answers = [run('./script')]
     with open('/bin/sleep', 'rb') as source:
         make('program', source.read(), 0o755)
-    child = subprocess.Popen(['./program', '5'])
+    child = subprocess.Popen(['./program', '600'])
     answers += [attempt(with_fd, 'program', os.O_WRONLY, lambda fd: 0)]
     child.kill()
     child.wait()

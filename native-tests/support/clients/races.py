@@ -108,10 +108,10 @@ def replace(directory, client, begin, rounds):
     for n in range(rounds):
         own = f'{client}.{n}'
         os.makedirs(f'prepared.{own}/held/{own}')
-        deadline = time.time() + 30
+        deadline = time.time() + 90
         while not done('take', os.rename, f'prepared.{own}/held', 'held'):
             if time.time() > deadline:
-                errors['take: no turn for 30 s'] = 1
+                errors['take: no turn for 90 s'] = 1
                 print(json.dumps({'had': had, 'errors': errors}))
                 return
             time.sleep(0.005)

@@ -65,7 +65,10 @@ const ops: FilesystemOps = {
 	lookup: (_caller, _parent, name) => {
 		if (isHanging(name)) hang();
 		const text = name.toString('latin1');
-		if (text === 'stuck') close(openat(AT_FDCWD, cstring(user.fifo), O.RDONLY));
+		if (text === 'stuck') {
+			Atomics.add(slots, SLOT.hung, 1);
+			close(openat(AT_FDCWD, cstring(user.fifo), O.RDONLY));
+		}
 		if (text === 'throws') throw new Error('planted');
 		const nodeid = text.startsWith('hang') ? INODES.hang : INODES[text as InodeName];
 		if ((nodeid as number | undefined) === undefined) return Errno.ENOENT;
