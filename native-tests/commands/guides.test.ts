@@ -9,7 +9,7 @@ import {
 	runDocumentSection,
 } from '../support/documents/run-documented.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 
 const CHANGES = 'docs/guides/CHANGES.md';
 const MONITORING = 'docs/guides/MONITORING.md';
@@ -35,7 +35,7 @@ const bash = async (t: ExecutionContext, admin: Admin, line: string): Promise<st
 };
 
 const waitInShell = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
-	bash(t, admin, `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`);
+	bash(t, admin, `sh -c 'until ${condition}; do sleep 0.2; done'`);
 
 /** Runs the sections of the guides that leave a healthy cluster unchanged. */
 const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void> => {
@@ -76,12 +76,12 @@ const runReadOnlySections = async (t: ExecutionContext, h1: Admin): Promise<void
 	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Two validators', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
 		// The plugin directory is polled every second.
-		'hfs_config plugins': `timeout 60 sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
+		'hfs_config plugins': `sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, FAKE_SERVICE);
 	await checkDocumentSection(t, h1, 'docs/guides/PLUGINS.md', 'Hooks', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
-		'sleep 3': `timeout 60 sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
+		'sleep 3': `sh -c 'until hfs_config plugins | grep -q "ready *1"; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, 'rm -r /etc/hekafs.d/* /tmp/x');
 	await runDocumentSection(t, h1, TROUBLESHOOTING, 'Local backend');
@@ -161,26 +161,22 @@ const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Pro
 	t.is(await bash(t, h2, 'cat /srv/old-config/a.conf'), 'kept\n');
 };
 
-nativeTest(
-	[...LAB, 'gluster', 'zstd', 'age'],
-	'the commands for setup, operation, plugins, recovery and migration, work as documented',
-	async t => {
-		await using admins = await startAdminLab(3);
-		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
-		try {
-			await checkCommands(t, readDocumentedCommands('docs/guides/SETUP.md'), name => admins.on(name!));
-			await bash(t, h1, 'cd /etc/hekafs/tenants && mkdir acme && echo 10000 >acme/uid');
-			await bash(t, h2, 'echo 20000 >/etc/hekafs/tenants/acme/uid');
-			for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
-			await runReadme(t, admins);
-			await runReadOnlySections(t, h1);
-			await loseKeys(t, h1, h3);
-			await changeServers(t, h1, h3);
-			await recoverAndMigrate(t, h2, h3);
-		} catch (error) {
-			for (const admin of [h1, h2, h3])
-				t.log(admin.host.name, (await admin.bash('tail -n 60 /var/log/hekafs/hekafsd.log')).stdout);
-			throw error;
-		}
-	},
-);
+nativeTest([...LAB, 'gluster', 'zstd', 'age'], 'the commands in the guides work as documented', async t => {
+	await using admins = await startAdminLab(3);
+	const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
+	try {
+		await checkCommands(t, readDocumentedCommands('docs/guides/SETUP.md'), name => admins.on(name!));
+		await bash(t, h1, 'cd /etc/hekafs/tenants && mkdir acme && echo 10000 >acme/uid');
+		await bash(t, h2, 'echo 20000 >/etc/hekafs/tenants/acme/uid');
+		for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await runReadme(t, admins);
+		await runReadOnlySections(t, h1);
+		await loseKeys(t, h1, h3);
+		await changeServers(t, h1, h3);
+		if (HAS_SOAK_TESTS) await recoverAndMigrate(t, h2, h3);
+	} catch (error) {
+		for (const admin of [h1, h2, h3])
+			t.log(admin.host.name, (await admin.bash('tail -n 60 /var/log/hekafs/hekafsd.log')).stdout);
+		throw error;
+	}
+});

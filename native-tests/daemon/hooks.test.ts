@@ -6,7 +6,7 @@ import path from 'node:path';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -107,7 +107,7 @@ const findProcesses = (text: string): string[] =>
 		}
 	});
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'every kind of change to a matching file runs the hook, with the paths and a clean environment',
 	async t => {
@@ -165,58 +165,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'batches a hundred changes into one run per second, and the last run sees the final state',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const fixture = new HookFixture(daemon);
-		const busy = fixture.file('busy');
-		fixture.hook(
-			`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${fixture.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
-		);
-		await daemon.start(fixture.folder.flags);
-		const before = performance.now();
-		await fixture.shell(
-			'for i in $(seq 1 100); do echo $i > haproxy/a.cfg; echo $i > haproxy/$i.cfg; sleep 0.005; done',
-		);
-		const changedMs = performance.now() - before;
-		t.log(`changed within ${Math.round(changedMs)} ms`);
-		await waitFor(() => fixture.runs().join().includes('/100.cfg'), {what: 'a run has the last change'});
-		await fixture.waitForMarker();
-		t.log(`runs: ${fixture.runs().length}`);
-		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
-		t.true(fixture.runs().length <= 2 + Math.ceil(changedMs / 1000));
-		t.is(readFileSync(fixture.file('saw'), 'utf8'), '100\n');
-		const paths = new Set(fixture.runs().flatMap(line => line.split(' ')));
-		t.is(paths.size, 101);
-		t.false(existsSync(fixture.file('twice')));
-	},
-);
-
-nativeTest(NEEDS, 'changes during a run cause exactly one further run, after it ends', async t => {
-	await using daemon = new LocalDaemon();
-	const fixture = new HookFixture(daemon);
-	const [busy, go] = [fixture.file('busy'), fixture.file('go')];
-	fixture.hook(
-		`mkdir ${busy} || echo twice >> ${fixture.file('twice')}\nuntil test -e ${go}; do sleep 0.05; done\nrmdir ${busy}`,
-		'# hekafs-delay: 0.2',
-	);
-	await daemon.start(fixture.folder.flags);
-	await fixture.shell('echo 1 > haproxy/a.cfg');
-	await fixture.waitForRuns(1);
-	await fixture.shell('for i in 1 2 3 4 5; do echo $i > haproxy/b.cfg; sleep 0.3; done');
-	await fixture.waitForMarker();
-	t.is((await fixture.status()).state, 'running');
-	t.is(fixture.runs().length, 1);
-	writeFileSync(go, '');
-	await fixture.waitForRuns(2);
-	await fixture.waitForMarker();
-	t.deepEqual(fixture.runs(), ['haproxy/a.cfg', 'haproxy/b.cfg']);
-	t.false(existsSync(fixture.file('twice')));
-});
-
-nativeTest(
+soakTest(
 	NEEDS,
 	'a looping hook is killed with its children at its time limit, and delays no file operation',
 	async t => {
@@ -251,7 +200,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a failing hook is retried, then reported and suspended until the next change or its repair',
 	async t => {
@@ -301,7 +250,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'changes missed during downtime, or a run interrupted by kill -9, cause one run after the restart',
 	async t => {

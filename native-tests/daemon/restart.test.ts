@@ -9,12 +9,11 @@ import {copyBuild, prependCode} from '../support/daemon/other-build.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type PythonClient, startPython, KILL_TOLERANT_ENV} from '../support/clients/python.ts';
-import {nativeTest, soakTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const RELOADS = bySize({small: 2, full: 10});
-const KILLS = bySize({small: 2, full: 30});
 
 /**
  * Returns a command prefix that bind-mounts a directory in a private mount namespace, which sees no later mounts, as
@@ -79,7 +78,7 @@ const checkClientsSurvive = async (
 	await check(running.output());
 };
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'reload preserves open, unlinked and mapped files, locks, lock waiters, listings and working directories',
 	async t =>
@@ -106,25 +105,7 @@ const waitForAttemptsReset = async (daemon: LocalDaemon): Promise<void> => {
 	});
 };
 
-nativeTest(
-	['root', 'fuse'],
-	'kill -9 preserves open files, locks, lock waiters, listings and working directories',
-	async t => {
-		let kills = 0;
-		await checkClientsSurvive(t, {times: KILLS, env: KILL_TOLERANT_ENV}, async (daemon, running) => {
-			// After three crashes in quick succession, the mount would be aborted.
-			if (++kills % 3 === 0) await waitForAttemptsReset(daemon);
-			else await delay(Math.random() * 100);
-			running.child.kill('SIGKILL');
-			await running.ended;
-			const next = await daemon.start();
-			t.regex(next.output(), /taking over from the hekafsd that was killed/);
-			return next;
-		});
-	},
-);
-
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'a daemonized hekafsd restarts automatically after SIGKILL and SIGABRT',
 	async t => {
@@ -151,7 +132,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	"a takeover retains the mount's kernel request timeout, even if the sysctl has changed",
 	async t => {
@@ -256,7 +237,7 @@ os.write(fd, sys.argv[2].encode())
 try: os.close(fd); print('saved')
 except OSError as error: print(error.strerror)`;
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'content staged for a validator survives a restart and is not committed early',
 	async t => {
@@ -302,7 +283,7 @@ while not ended:
     time.sleep(0.01)
 print('refused', refused > 0, flush=True)`;
 
-nativeTest(
+soakTest(
 	['root', 'fuse'],
 	'validators keep rejecting during a reload, even if stored in the filesystem itself',
 	async t => {

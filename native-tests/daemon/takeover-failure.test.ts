@@ -45,7 +45,7 @@ const kill = async ({child, ended}: DaemonProcess): Promise<void> => {
 };
 
 for (const [part, change] of Object.entries({workers: makeIncompatible, 'main thread': changeMainBundle}))
-	nativeTest(
+	soakTest(
 		NEEDS,
 		`after a crash, a hekafsd with other code in its ${part} logs why it cannot take over and remounts`,
 		async t => {
@@ -60,7 +60,7 @@ for (const [part, change] of Object.entries({workers: makeIncompatible, 'main th
 		},
 	);
 
-nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
+soakTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
 	await using daemon = new LocalDaemon();
 	const program = copyBuild(daemon.directory);
 	const running = await daemon.start({}, {program});
@@ -130,10 +130,10 @@ nativeTest(
 		t.is(status.exitCode, 5, status.stderr);
 		for (const writer of writers) await checkWriterReleased(t, writer);
 		await waitFor(() => running.output().includes('aborting the mount'), {what: 'the abort is logged'});
-		await killed.start();
-		t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 		next.child.kill('SIGCONT');
 		t.is((await late.shell('cat "$1"/file')).stdout, 'x', next.output());
 		t.is(lateWriter.output(), 'uses\n');
+		await killed.start();
+		t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 	},
 );

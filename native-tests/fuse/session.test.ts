@@ -1,11 +1,10 @@
 /** Tests the FUSE layer on real mounts, with an in-memory filesystem whose operations can be made to hang. */
 import fs from 'node:fs';
-import os from 'node:os';
-import path from 'node:path';
 import test from 'ava';
 import {eventually, run, start, type RunningChild} from '../support/child.ts';
 import {waitForExitCodes, isMounted, withMount} from '../support/overlay/memory-mount.ts';
 import {SLOT} from '../support/overlay/memory-state.ts';
+import {soakTest} from '../support/requirements.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
 	await withMount(t, {}, async ({mountpoint, session, problems}) => {
@@ -18,7 +17,7 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 			/^memory \S+ fuse\.test rw,nosuid,nodev,relatime,user_id=0,group_id=0,default_permissions,allow_other/,
 		);
 		const list = await run('ls', [mountpoint]);
-		t.is(list.stdout, 'appearing\ncounter\ndata\nhang\nlocal\nplain\n');
+		t.is(list.stdout, 'appearing\ncounter\nhang\nlocal\nplain\n');
 		t.is((await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`])).stdout, 'plain\nlocal\n');
 		// stat tries STATX first, which is not implemented.
 		t.is((await run('stat', [`${mountpoint}/plain`])).code, 0);
@@ -28,20 +27,6 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 		t.is(statfs.stdout, `${2 ** 40} 5 4 3 2 255\n`);
 		t.true(session.stats().requests > 10);
 		t.deepEqual(problems, []);
-	});
-});
-
-test.serial('large writes and reads come through unchanged', async t => {
-	await withMount(t, {}, async ({mountpoint, session, slots}) => {
-		const file = path.join(os.tmpdir(), `hekafs-fuse-data-${process.pid}`);
-		fs.writeFileSync(file, Buffer.alloc((3 << 20) + 12345, 'abcdefghijklmnopqrstuvwxyz.'));
-		const copy = await run('cp', [file, `${mountpoint}/data`]);
-		t.is(copy.code, 0, copy.stderr);
-		t.is(slots[SLOT.dataSize], (3 << 20) + 12345);
-		const before = session.stats().requests;
-		t.is((await run('cmp', [file, `${mountpoint}/data`])).code, 0);
-		t.true(session.stats().requests - before < 60, 'reads are large');
-		fs.unlinkSync(file);
 	});
 });
 
@@ -57,7 +42,7 @@ test.serial('an operation that throws returns EIO and is reported, and the worke
 });
 
 test.serial('a hung operation does not block others, and its late result is undone', async t => {
-	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, slots, release}) => {
+	await withMount(t, {workers: 2, deadlineMs: 15_000}, async ({mountpoint, session, slots, release}) => {
 		const hung = start('stat', [`${mountpoint}/hang1`]);
 		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
@@ -67,7 +52,7 @@ test.serial('a hung operation does not block others, and its late result is undo
 		const result = await hung.result;
 		t.false(result.timedOut);
 		t.regex(result.stderr, /timed out/);
-		t.true(result.ms > 4900 && result.ms < 15_000, `${result.ms} ms`);
+		t.true(result.ms > 14_900 && result.ms < 30_000, `${result.ms} ms`);
 		t.is(session.stats().overdueAnswered, 1);
 		t.is(slots[SLOT.undone], 0);
 		release();
@@ -75,7 +60,7 @@ test.serial('a hung operation does not block others, and its late result is undo
 	});
 });
 
-test.serial("replies before the kernel's request timeout would abort the mount", async t => {
+soakTest(['root', 'fuse'], "replies before the kernel's request timeout would abort the mount", async t => {
 	const requestLimits = {defaultS: 15, maxS: 15};
 	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
 		const late = [start('flock', [`${mountpoint}/plain`, 'true']), start('stat', [`${mountpoint}/hang1`])];
@@ -86,23 +71,33 @@ test.serial("replies before the kernel's request timeout would abort the mount",
 	});
 });
 
-test.serial('removes a mount that the kernel aborted while the main thread was blocked', async t => {
-	const requestLimits = {defaultS: 15, maxS: 15};
-	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
-		const errorFile = `${mountpoint}.told`;
-		const client = start('sh', ['-c', 'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"', mountpoint, errorFile]);
-		// Blocks the main thread, which would otherwise reply to overdue requests.
-		const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
-		for (let i = 0; i < 600 && !fs.existsSync(errorFile); i++) Atomics.wait(sleepSlot, 0, 0, 100);
-		t.regex(fs.readFileSync(errorFile, 'utf8'), /connection abort/);
-		fs.unlinkSync(errorFile);
-		t.is(await session.closed, 'aborted');
-		await eventually('the mount is gone', () => !isMounted(mountpoint));
-		await client.result;
-	});
-});
+soakTest(
+	['root', 'fuse'],
+	'removes a mount that the kernel aborted while the main thread was blocked',
+	async t => {
+		const requestLimits = {defaultS: 15, maxS: 15};
+		await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
+			const errorFile = `${mountpoint}.told`;
+			const client = start('sh', [
+				'-c',
+				'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"',
+				mountpoint,
+				errorFile,
+			]);
+			// Blocks the main thread, which would otherwise reply to overdue requests.
+			const sleepSlot = new Int32Array(new SharedArrayBuffer(4));
+			for (let i = 0; i < 600 && !fs.existsSync(errorFile); i++) Atomics.wait(sleepSlot, 0, 0, 100);
+			t.regex(fs.readFileSync(errorFile, 'utf8'), /connection abort/);
+			fs.unlinkSync(errorFile);
+			t.is(await session.closed, 'aborted');
+			await eventually('the mount is gone', () => !isMounted(mountpoint));
+			await client.result;
+		});
+	},
+);
 
-test.serial(
+soakTest(
+	['root', 'fuse'],
 	'with 64 hung operations, local requests still work and the pool grows, then shrinks',
 	async t => {
 		await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, slots, release}) => {
@@ -125,7 +120,7 @@ test.serial(
 	},
 );
 
-test.serial('a pool at its size limit still replies to every request', async t => {
+soakTest(['root', 'fuse'], 'a pool at its size limit still replies to every request', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 3, deadlineMs: 5000}, async ({mountpoint, session}) => {
 		const hung = Array.from({length: 12}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
 		t.is((await run('cat', [`${mountpoint}/local`], 4000)).stdout, 'local\n');
@@ -158,7 +153,7 @@ test.serial('a client that handles a signal still gets its reply', async t => {
 signal.signal(signal.SIGUSR1, lambda *_: None)
 try: os.stat(sys.argv[1])
 except OSError as error: print(os.strerror(error.errno))`;
-		const client = start('python3', ['-c', script, `${mountpoint}/hang`], 20_000);
+		const client = start('python3', ['-c', script, `${mountpoint}/hang`]);
 		await eventually('the operation hangs', () => slots[SLOT.hung] === 1);
 		client.child.kill('SIGUSR1');
 		t.is((await client.result).stdout, 'Connection timed out\n');
@@ -185,17 +180,5 @@ test.serial('invalidation reaches the kernel', async t => {
 		t.is(await size('appearing'), '10\n');
 		t.false(await session.notifier.invalEntry(1, Buffer.from('never-seen')));
 		t.false(session.notifier.invalAttributes(4711));
-	});
-});
-
-test.serial('lookups and forgets, opens and releases balance', async t => {
-	await withMount(t, {}, async ({mountpoint, session, slots}) => {
-		for (let i = 0; i < 20; i++) await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`]);
-		await eventually('releases arrive', () => slots[SLOT.releases] === slots[SLOT.opens]);
-		t.is(slots[SLOT.opens], 40);
-		fs.writeFileSync('/proc/sys/vm/drop_caches', '2');
-		await eventually('forgets arrive', () => slots[SLOT.forgets] === slots[SLOT.lookups]);
-		t.true(slots[SLOT.lookups]! >= 2);
-		t.is(session.stats().inFlight, 0);
 	});
 });

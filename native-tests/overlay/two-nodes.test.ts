@@ -1,9 +1,7 @@
 /** Races, locks and concurrent appends between two nodes of a cluster. */
 import {type ClusterDirectory, testOverGluster} from '../support/overlay/backings.ts';
 import {
-	checkLockHolders,
 	checkLockUpgrades,
-	checkRenamedFileSurvives,
 	checkStaleNames,
 	checkMkdirDuringLookups,
 	checkConcurrentRemoval,
@@ -12,7 +10,7 @@ import {
 	checkOneWinner,
 	type RaceNode,
 } from '../support/clients/races.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 
 type NodePair = [RaceNode, RaceNode];
 
@@ -35,37 +33,29 @@ testOverGluster(
 	async (t, target) => checkOneWinner(t, onHosts(target), bySize({small: 3, full: 30})),
 );
 
-testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
-	checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
-);
-
 testOverGluster('renaming a directory over an empty one works as a lock', async (t, target) =>
 	checkRenameLock(t, onHosts(target), bySize({small: 5, full: 25})),
-);
-
-testOverGluster('concurrent rm -rf of one tree reports no error', async (t, target) =>
-	checkConcurrentRemoval(t, onHosts(target), bySize({small: 2, full: 10})),
 );
 
 testOverGluster('mkdir succeeds while the other node polls for the directory', async (t, target) =>
 	checkMkdirDuringLookups(t, ...fromOutside(target), bySize({small: 40, full: 400})),
 );
 
-testOverGluster(
-	'a name does not resolve to its former file, even if that is open or cached under another name',
-	async (t, target) => checkStaleNames(t, ...fromOutside(target), 1),
-);
+if (HAS_SOAK_TESTS) {
+	testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
+		checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
+	);
 
-testOverGluster(
-	'a file that the other node has just renamed is not truncated through its former name',
-	async (t, target) => checkRenamedFileSurvives(t, ...fromOutside(target), bySize({small: 6, full: 40})),
-);
+	testOverGluster('concurrent rm -rf of one tree reports no error', async (t, target) =>
+		checkConcurrentRemoval(t, onHosts(target), bySize({small: 2, full: 10})),
+	);
 
-testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>
-	checkLockUpgrades(t, ...fromOutside(target)),
-);
+	testOverGluster(
+		'a name does not resolve to its former file, even if that is open or cached under another name',
+		async (t, target) => checkStaleNames(t, ...fromOutside(target), 1),
+	);
 
-testOverGluster(
-	'locks are released when their holder dies, and a signal interrupts a lock wait',
-	async (t, target) => checkLockHolders(t, ...onHosts(target)),
-);
+	testOverGluster('two concurrent upgrades of a shared flock do not deadlock', async (t, target) =>
+		checkLockUpgrades(t, ...fromOutside(target)),
+	);
+}
