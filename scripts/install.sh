@@ -8,7 +8,7 @@ readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getf
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
 readonly TEST_PACKAGES=(age btrfs-progs build-essential chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
-readonly SOAK_PACKAGES=(ansible-core ctdb incron lintian lsyncd qemu-system-arm)
+readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=20.19
 # The pinned Node.js 24, as npm ships it.
 readonly node_24=$root/packaging/node-24/bin/node

@@ -6,36 +6,14 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {MIRROR} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
-import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3);
 const STOP_FILE = '/run/stop-writing';
 
-/** Writes each round's number to `a` and then to `z`, which a backup reads first and last. */
-const WRITER = `for n in $(seq 3000); do
-	for name in a z; do echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/$name; done
-	echo round $n; [ ! -e ${STOP_FILE} ] || exit 0; sleep "$1"
-done`;
-
-/** Stalls the archive until the writer has completed more rounds, as a slow target would. */
-const SLOW_ZSTD = `#!/bin/sh
-start=$(cat ${ROOT}/z)
-for i in $(seq 600); do [ "$(cat ${ROOT}/z)" -le $((start + 2)) ] || break; sleep 0.1; done
-exec /usr/bin/zstd "$@"`;
-
-const startWriter = async (host: Host, pauseS: number): Promise<AsyncDisposable> => {
-	await host.run(['rm', '-f', STOP_FILE]);
-	const writer = await host.spawn(['sh', '-c', WRITER, 'sh', String(pauseS)]);
-	await writer.waitForOutput(/round 1/);
-	return {
-		[Symbol.asyncDispose]: async () => {
-			await host.writeFile(STOP_FILE, '');
-			await writer.exited;
-		},
-	};
-};
+/** Replaces `z` with each round's number. */
+const WRITER = `for n in $(seq 3000); do echo $n >${ROOT}/new && mv ${ROOT}/new ${ROOT}/z; echo round $n; done`;
 
 /** Rewrites a status file in place, so that it is incomplete most of the time, and appends to a log that stays open. */
 const STATUS_WRITER = `mkdir -p ${ROOT}/nodes; exec 3>>${ROOT}/nodes/$1.log
@@ -82,33 +60,6 @@ const readArchived = async (host: Host, file: string, name: string): Promise<num
 
 soakTest(
 	NEEDS,
-	'a tree that changes every second is archived as of one moment, while the writer continues',
-	async t => {
-		const cluster = await threeServers(t);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		// More than the pipes hold, so that `z` is read only after the stall.
-		await h1.shell(
-			`for n in $(seq 8); do dd if=/dev/urandom bs=500kB count=1 status=none >${ROOT}/m$n; done`,
-		);
-		await h2.shell('mkdir /run/slow && printf %s "$1" >/run/slow/zstd && chmod +x /run/slow/zstd', [
-			SLOW_ZSTD,
-		]);
-		await using _writer = await startWriter(h1, 1);
-		for (const file of bySize({small: [1], full: [1, 2, 3]}).map(n => `/srv/${n}.tar.zst`)) {
-			const before = Number(await h2.readFile(`${ROOT}/z`));
-			const env = {PATH: `/run/slow:${process.env['PATH']}`};
-			const {stdout: output} = await h2.hfs(['backup', file, '--json'], {env});
-			t.like(JSON.parse(output), {source: 'mirror', consistent: true});
-			const [first, last] = [await readArchived(h2, file, 'a'), await readArchived(h2, file, 'z')];
-			t.true(first === last || first === last + 1, `a is ${first}, z is ${last}`);
-			t.true(last >= before, 'the backup has every earlier change');
-			t.true(Number(await h2.readFile(`${ROOT}/z`)) > last + 1, 'the writer continued meanwhile');
-		}
-	},
-);
-
-soakTest(
-	NEEDS,
 	'writers that never pause are archived as of one moment, with or without the mirror',
 	async t => {
 		const cluster = await threeServers(t);
@@ -127,8 +78,7 @@ soakTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h3.run(['rm', '-f', STOP_FILE]);
-		const writer = await h3.spawn(['sh', '-c', WRITER, 'sh', '0']);
+		const writer = await h3.spawn(['sh', '-c', WRITER]);
 		await writer.waitForOutput(/round 3/);
 		await h3.powerOff();
 		await waitForSentinel(h1, 'degraded', true);

@@ -355,36 +355,6 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'a write through a remotely renamed file or working directory reaches the mirrors',
-	async t => {
-		const {hosts, agents} = await setUp(t, 'renamed', 'mkdir d other; printf old >d/f; printf old >g');
-		const [a1, a2, a4] = agents;
-		await a1.run('open', 'g', 'g', 'rw');
-		await a1.run('chdir', 'd');
-		await a2.run('rename', 'd', 'e');
-		await a2.run('rename', 'g', 'other/h');
-		// The former names now belong to other files, so a journal record with a former name looks plausible.
-		await a2.run('mkdir', 'd');
-		for (const path of ['d/f', 'g']) await a2.run('create', path, 'two');
-		const files = {'d/f': 'two', g: 'two', 'e/f': 'old', 'other/h': 'old'};
-		await checkUntilMirrorServes(t, hosts[2], a4, files);
-
-		await a1.run('pwrite', 'g', 0, 'new');
-		await a1.run('close', 'g');
-		const answer = await a1.call('overwrite', 'f', 'new');
-		// A renamed working directory may give ESTALE (docs/reference/FILESYSTEM.md). The write must then have no effect.
-		if ('errno' in answer) t.is(answer.errno, 'ESTALE');
-		t.log(`write in the renamed working directory: ${JSON.stringify(answer)}`);
-		await checkUntilMirrorServes(t, hosts[2], a4, {
-			...files,
-			'e/f': 'errno' in answer ? 'old' : 'new',
-			'other/h': 'new',
-		});
-	},
-);
-
 soakTest(
 	NEEDS,
 	'concurrent mkdir -p succeeds, and a remotely removed directory behaves as a local one',

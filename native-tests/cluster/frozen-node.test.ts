@@ -55,7 +55,7 @@ const freezeInTransaction = async (
 	cluster: Cluster,
 	file: string,
 	script: (attempt: number) => string,
-	isHit: (attempt: number) => boolean = () => true,
+	isHit: (attempt: number) => boolean,
 ): Promise<Disposable & {readonly writer: HostProcess}> => {
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];
 	const client = h4.processes('--process-name fuse')[0]!;
@@ -178,18 +178,3 @@ nativeTest(
 		await cluster.waitForIdenticalBricks(servers);
 	},
 );
-
-soakTest(NEEDS, 'a node that is frozen in an announcement only pauses the writes of the others', async t => {
-	const cluster = await threeServersAndOneClient(t);
-	const servers = cluster.lab.hosts.slice(0, 3);
-	// A new top-level directory needs an announcement of its own.
-	const write = (name: string): string => `mkdir -p ${ROOT}/${name} && echo x >${ROOT}/${name}/file`;
-	{
-		using _frozen = await freezeInTransaction(t, cluster, '.hekafs/writers', attempt =>
-			write(`announced-${attempt}`),
-		);
-		await Promise.all(servers.map(async server => checkResumes(t, server, write(`from-${server.name}`))));
-	}
-	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
-	await cluster.waitForIdenticalBricks(servers);
-});

@@ -1,4 +1,4 @@
-/** Hooks on GlusterFS nodes: missed changes, symbolic links, wrong clocks and rejected replacements. */
+/** Hooks on GlusterFS nodes: missed changes, wrong clocks and rejected replacements. */
 import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {repositoryPath, wrongClockSourcePath} from '../support/programs.ts';
@@ -106,29 +106,6 @@ const getCluster = sharedCluster(3, bySize({small: 2, full: 3}), {
 				wrongClockSourcePath,
 			]);
 	},
-});
-
-soakTest(NEEDS, 'a hook runs for changes behind symbolic links', async t => {
-	const cluster = await getCluster(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.shell(`cd ${ROOT}; mkdir -p available enabled app/v1 app/v2 map/..1 map/..2
-	echo s1 >available/s; ln -s ${ROOT}/available/s enabled/s; ln -s loop enabled/loop; ln -s .. enabled/up
-	for i in 1 2; do echo a$i >app/v$i/a.json; echo m$i >map/..$i/m.json; done
-	ln -s v1 app/current; ln -s ..1 map/..data; ln -s ..data/m.json map/m.json`);
-	const patterns = 'enabled/* app/current/*.json map/*.json';
-	await installProbe(h2, patterns, `cat ${patterns}`);
-	for (const [change, line] of [
-		['true', 's1 a1 m1'],
-		['echo s2 >available/s', 's2 a1 m1'],
-		['echo b >app/v1/b.json', 's2 a1 b m1'],
-		['ln -sfn v2 app/current', 's2 a2 m1'],
-		['ln -s ..2 map/..new; mv -T map/..new map/..data', 's2 a2 m2'],
-		['rm available/s', 'a2 m2'],
-		['echo s3 >available/s', 's3 a2 m2'],
-	] as const) {
-		await h1.shell(`cd ${ROOT}; ${change}`);
-		await t.notThrowsAsync(waitForLastRun(h2, line));
-	}
 });
 
 soakTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async t => {

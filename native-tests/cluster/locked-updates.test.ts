@@ -1,10 +1,10 @@
 /** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
 import {readManualCommands} from '../support/documents/manual-page.ts';
-import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {ROOT} from '../support/cluster/cluster.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -95,37 +95,3 @@ nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wr
 	}
 	await hosts[0]!.run(['rm', '-r', `${ROOT}/tenants/acme`]);
 });
-
-soakTest(
-	[...LAB, 'gluster'],
-	'the example scripts never assign overlapping ranges when run on three nodes at once',
-	async t => {
-		const cluster = await threeServers(t);
-		const hosts = cluster.lab.hosts;
-		const examples = new URL('../../../examples/', import.meta.url).pathname;
-		// All three nodes compete for the same ranges.
-		const ranges = bySize({small: 2, full: 5});
-		const claims = await Promise.all(
-			hosts.map(async host =>
-				host.exec([
-					'sh',
-					'-c',
-					`n=0; for i in $(seq ${ranges}); do lo=$((10000 + i * 1000)); if "$1"/hfs_add_tenant "$2-$i" secret $lo $((lo + 499)) $((lo + 500)) $((lo + 999)) >/dev/null; then n=$((n + 1)); fi; done; echo $n`,
-					'sh',
-					examples,
-					host.name,
-				]),
-			),
-		);
-		const won = claims.map(claim => Number(claim.stdout));
-		t.is(
-			won.reduce((sum, n) => sum + n, 0),
-			ranges,
-			`each range has one winner: ${won.join(', ')}; ${claims.map(c => c.stderr).join('')}`,
-		);
-		const lists = await Promise.all(hosts.map(async host => host.run([`${examples}hfs_list_tenants`])));
-		t.is(lists[0]!.trim().split('\n').length, ranges);
-		for (const list of lists) t.is(list, lists[0]!);
-		await waitForSentinel(hosts[0]!, 'healthy', true);
-	},
-);

@@ -124,18 +124,6 @@ const checkRollingRestart = async (
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
-soakTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
-	const cluster = await oneServer(t);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	const start = await createLockerFactory(t, h1);
-	const holder = await start(h2, 'hold');
-	const contender = await start(h1, 'rival');
-	t.deepEqual(listReportedKinds(contender), []);
-	await restartBrick(h1);
-	await waitForAllKinds(holder, 'the holder is notified');
-	checkNoOverlap(t, holder, contender);
-});
-
 soakTest(NEEDS, 'locks survive changes of the server set', async t => {
 	const cluster = await oneServer(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

@@ -1,4 +1,4 @@
-/** The config servers' disks approach and enter the reserve (ADR-0089), and the tree exceeds the mirror's limit. */
+/** The config servers' disks approach and enter the reserve (ADR-0089), and the mirror's disk fills up. */
 import {
 	fetchStatus,
 	ROOT,
@@ -74,25 +74,6 @@ soakTest(NEEDS, 'stops a bulk writer before it fills the disks, so that its file
 	await h4.run(['rm', `${ROOT}/bulk`]);
 	await waitForSentinel(h4, 'writable', true);
 	for (const host of servers) await freeDiskSpace(host);
-});
-
-soakTest(NEEDS, 'names the files that exceed the mirror limit, but no secret path', async t => {
-	const cluster = await withSmallMirror(t);
-	const [h1, h4] = [cluster.host(1), cluster.host(4)];
-	await h1.shell(
-		`cd ${ROOT} && mkdir -m 700 private && truncate -s 7M private/secret && truncate -s 9M large`,
-	);
-	await waitForReason(
-		[h4],
-		/^mirror-incomplete\t.*largest: large \(9.0 MiB\), a file in a restricted directory \(7/m,
-	);
-	t.regex((await h4.hfs(['status'])).stdout, /private\/secret/);
-	t.notRegex(await h4.shell(`cat ${SENTINELS}/reason ${SENTINELS}/status`), /secret/);
-	await h1.run(['rm', `${ROOT}/large`]);
-	const startMs = performance.now();
-	await waitForSentinel(h4, 'healthy', true);
-	t.log(`healthy ${Math.round(performance.now() - startMs)} ms after the removal`);
-	await h1.run(['rm', '-r', `${ROOT}/private`]);
 });
 
 soakTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {

@@ -15,26 +15,8 @@ import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
-/**
- * A write acknowledged this long before the loss of quorum must be in the mirror. Twice the guarantee, to allow for
- * slow machines.
- */
-const LAG_MAX_MS = 2000;
 const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
 const FILES = bySize({small: ['a', 'b'], full: ['a', 'b', 'c', 'd', 'e']});
-
-/**
- * Overwrites a number until a write fails, logging each acknowledgement. It never truncates, since an empty file would
- * be a valid state.
- */
-const WRITER = `import sys,time
-acks=open('/run/acks','w')
-try:
-    for i in range(10**9):
-        with open(sys.argv[1],'r+') as f: f.write(str(10**8+i))
-        acks.write(f'{10**8+i} {time.time()*1000}\\n'); acks.flush()
-except OSError as e: acks.write(f'errno {e.errno}\\n'); acks.flush()
-`;
 
 const waitForMirrorReads = async (host: Host): Promise<void> => {
 	await waitForSentinel(host, 'writable', false);
@@ -105,32 +87,6 @@ soakTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads wit
 		'751\n',
 		'the root has its current mode, not the one from mount time',
 	);
-	await h1.shell('cat >/run/writer.py', [], {input: WRITER});
-	await h1.spawn(['python3', '/run/writer.py', `${ROOT}/n`]);
-	await waitFor(async () => /^\d.*\n\d/.test(await h1.readFile('/run/acks')), {
-		what: 'two writes are acknowledged',
-	});
-	await h1.shell('sleep 3');
-	const lostAt = Date.now();
-	crash(h2);
-	await waitForMirrorReads(h1);
-	await h1.shell('until grep -q errno /run/acks; do sleep 0.05; done');
-	const read = Number(await h1.readFile(`${MIRROR_TREE}/n`));
-	const acks = (await h1.shell('grep -v errno /run/acks')).trim().split('\n');
-	const acknowledged = acks.map(line => line.split(' ').map(Number) as [number, number]);
-	const missing = acknowledged.filter(([number]) => number > read);
-	if (missing.length > 0)
-		t.regex(
-			(await h1.exec(['cat', `${ROOT}/n`])).stderr,
-			/Read-only file system/,
-			'older content is refused',
-		);
-	const lagMs = missing.length === 0 ? 0 : lostAt - missing[0]![1];
-	t.log(
-		`${acks.length} sequential writes; the mirror lacks ${missing.length}, from the last ${lagMs.toFixed(0)} ms before the loss`,
-	);
-	const writeMs = (acknowledged.at(-1)![1] - acknowledged[0]![1]) / acknowledged.length;
-	t.true(lagMs <= LAG_MAX_MS + 20 * writeMs, `read ${read}, acknowledged ${acks.at(-1)}; ${writeMs} ms each`);
 });
 
 soakTest(

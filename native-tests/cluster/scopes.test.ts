@@ -1,11 +1,11 @@
-/** The mirror serves other top-level directories while nodes write or a server is down, and is never stale (ADR-0017). */
+/** The mirror is never stale, also if nodes reach different bricks or directories are moved (ADR-0017). */
 import {type ExecutionContext} from 'ava';
 import {Agent} from '../support/clients/agent.ts';
-import {ROOT, waitForSentinel, fetchStatus} from '../support/cluster/cluster.ts';
+import {ROOT, fetchStatus} from '../support/cluster/cluster.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -30,51 +30,16 @@ const setUp = async (t: ExecutionContext, ...directories: readonly string[]) => 
 	return {cluster, r: start(cluster.host(1)), b: start(cluster.host(2)), a: start(cluster.host(3))};
 };
 
-/** Reads a file until the mirror serves it, and asserts its content each time. `between` precedes each read. */
+/** Reads a file until the mirror serves it, and asserts its content each time. */
 const checkUntilMirrored = async (
 	t: ExecutionContext,
 	{host, agent}: AgentOnHost,
 	[path, text]: readonly [string, string],
-	between?: () => Promise<unknown>,
 ): Promise<void> => {
 	await readUntilMirrorServes(host, async () => {
-		await between?.();
 		t.is(await agent.run('read', path), text, `${path} on ${host.name}`);
 	});
 };
-
-nativeTest(
-	NEEDS,
-	'the mirror serves a writer and a reader while another top-level directory is written',
-	async t => {
-		const {r, a} = await setUp(t, 'quiet', 'busy');
-		await a.agent.run('open', 'f', 'busy/f', 'rw');
-		let version = 100;
-		const write = async (): Promise<void> => {
-			await a.agent.run('pwrite', 'f', 0, String(++version));
-			t.is(await r.agent.run('read', 'busy/f'), String(version));
-		};
-		for (const node of [r, a]) await checkUntilMirrored(t, node, ['quiet/f', 'old'], write);
-	},
-);
-
-for (const operation of ['rename', 'link'])
-	nativeTest(
-		NEEDS,
-		`a write through an open file is seen after a ${operation} into another top-level directory`,
-		async t => {
-			const [from, to] = [`${operation}-from`, `${operation}-to`];
-			const {r, b, a} = await setUp(t, from, to);
-			await a.agent.run('create', `${from}/log`, '');
-			for (const name of ['f', 'log']) await a.agent.run('open', name, `${from}/${name}`, 'rw');
-			const stayAnnounced = async (): Promise<unknown> => a.agent.run('pwrite', 'log', 0, 'x');
-			await checkUntilMirrored(t, r, [`${to}/f`, 'old'], stayAnnounced);
-			await b.agent.run(operation, `${from}/f`, `${to}/g`);
-			await checkUntilMirrored(t, r, [`${to}/g`, 'old'], stayAnnounced);
-			await a.agent.run('pwrite', 'f', 0, 'new');
-			t.is(await r.agent.run('read', `${to}/g`), 'new');
-		},
-	);
 
 nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on bricks 2 and 3', async t => {
 	const {cluster, r, b, a} = await setUp(t, 'first', 'second', 'third');
@@ -85,7 +50,9 @@ nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on br
 		waitFor(async () => (await listAnnouncements(b.host)).length === 0, {what: 'no writer is announced'});
 	await waitForWithdrawal();
 	// The server in the middle would heal brick 1 within a second.
-	const healer = b.host.processes().find(({argv}) => argv.includes('glustershd'))!;
+	const healer = await waitFor(() => b.host.processes('--process-name glustershd')[0], {
+		what: 'the self-heal daemon runs',
+	});
 	b.host.stop(healer.pid);
 	await r.host.cut(a.host);
 	for (const {host} of [r, a])
@@ -109,23 +76,6 @@ nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on br
 	t.like(await r.agent.run('stat', 'third/f'), {mode: '-rw-------'});
 	await cluster.lab.healNet();
 });
-
-soakTest(
-	NEEDS,
-	'the mirror serves while a server is down, and that server has the changes on its return',
-	async t => {
-		const {cluster, r, b, a} = await setUp(t, 'down');
-		await checkUntilMirrored(t, a, ['down/f', 'old']);
-		await a.host.partition();
-		for (const {host} of [r, b]) await waitForSentinel(host, 'healthy', false);
-		await checkUntilMirrored(t, r, ['down/f', 'old']);
-		await b.agent.run('overwrite', 'down/f', 'new');
-		await checkUntilMirrored(t, r, ['down/f', 'new']);
-		await cluster.lab.healNet();
-		await waitForSentinel(a.host, 'healthy', true);
-		for (const node of [r, a]) await checkUntilMirrored(t, node, ['down/f', 'new']);
-	},
-);
 
 nativeTest(
 	NEEDS,

@@ -34,6 +34,14 @@ nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed
 	// The GlusterFS client would also reconnect by itself, but only after 3 s.
 	t.regex(cluster.readDaemonOutput(host), /reconnect to the servers of epoch 1: a quorum is reachable again/);
 
+	// The private key is readable by root only, and appears in no public response.
+	const keyLine = (await host.readFile('/var/lib/hekafs/node.pem')).split('\n')[1]!;
+	t.regex(keyLine, /^[\w+/]{64}$/);
+	t.is(await host.shell("stat -c '%a %u' /var/lib/hekafs/node.pem"), '600 0\n');
+	const responses = await host.run(['curl', '-sf', '--noproxy', '*', 'http://h1:8080/{,v1/status,metrics}']);
+	t.true(responses.includes('"health"') && responses.includes('hekafs_'));
+	t.false(responses.includes(keyLine));
+
 	const listSockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
 	t.regex(await listSockets(), /^changelog-\w+\.sock\n$/);
 	await stopHekafsd(cluster.daemon(host));

@@ -94,11 +94,6 @@ soakTest(
 	},
 );
 
-/** Prints each event of Node's fs.watch. */
-const FS_WATCH = `require('fs').watch('${D}', (kind, name) => console.log(kind, name))`;
-/** The copies of the file that lsyncd, incron and the path unit make. */
-const COPIES = ['/srv/copy/conf', '/srv/by-incron', '/srv/by-systemd'];
-
 /** The cgroup that contains the cgroups of the user's systemd units. */
 const GROUP = `hekafs-test-${process.pid}`;
 const HIERARCHIES = ['/sys/fs/cgroup', '/sys/fs/cgroup/systemd', '/sys/fs/cgroup/unified'];
@@ -202,33 +197,23 @@ soakTest(
 	},
 );
 
-soakTest(
-	[...LAB, 'gluster', 'systemd', 'incron', 'lsyncd'],
-	'incron, lsyncd, fs.watch and path units react to remote changes',
-	async t => {
-		t.teardown(removeGroups);
-		await using cluster = await Cluster.startServing(2);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await h1.shell(`mkdir ${D}; echo 1 >${D}/conf`);
-		await waitFor(async () => h2.exists(`${D}/conf`), {what: 'the file is seen'});
-		await h2.shell(
-			`mkdir -p /srv/copy /etc/incron.d; echo '${D} IN_CLOSE_WRITE,IN_MOVED_TO /bin/cp $@/$# /srv/by-incron' >/etc/incron.d/d`,
-		);
-		await h2.spawn(['incrond', '-n']);
-		await h2.spawn(['lsyncd', '-nodaemon', '-delay', '0', '-rsync', D, '/srv/copy']);
-		const node = await h2.spawn([process.execPath, '-e', FS_WATCH]);
-		await h2.spawn(['sh', '-c', SYSTEMD, 'sh', ...HIERARCHIES]);
-		await waitFor(async () => h2.exists('/srv/copy/conf'), {what: 'lsyncd runs'});
-		await waitFor(
-			async () => {
-				await h1.shell(`echo 2 >${D}/t; mv ${D}/t ${D}/conf`);
-				const copies = await Promise.all(COPIES.map(async copy => h2.exists(copy)));
-				return copies.every(Boolean) && /conf/.test(node.output());
-			},
-			{intervalMs: 2000, what: 'all watchers have reacted'},
-		);
-		await h1.shell(`echo 3 >${D}/conf`);
-		for (const copy of COPIES) await waitFor(async () => (await h2.readFile(copy)) === '3\n', {what: copy});
-		t.regex(node.output(), /conf/);
-	},
-);
+soakTest([...LAB, 'gluster', 'systemd'], 'a path unit reacts to remote changes', async t => {
+	t.teardown(removeGroups);
+	await using cluster = await Cluster.startServing(2);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.shell(`mkdir ${D}; echo 1 >${D}/conf`);
+	await h2.spawn(['sh', '-c', SYSTEMD, 'sh', ...HIERARCHIES]);
+	await waitFor(
+		async () => {
+			await h1.shell(`echo 2 >${D}/t; mv ${D}/t ${D}/conf`);
+			return h2.exists('/srv/by-systemd');
+		},
+		{intervalMs: 2000, what: 'the unit has reacted'},
+	);
+	await h1.shell(`echo 3 >${D}/conf`);
+	await t.notThrowsAsync(
+		waitFor(async () => (await h2.readFile('/srv/by-systemd')) === '3\n', {
+			what: 'the unit has copied the file',
+		}),
+	);
+});

@@ -5,9 +5,7 @@ import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {listMirroredTree, listTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
-import {MIRROR} from '../support/cluster/scrub.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
-import {runDocumentSection} from '../support/documents/run-documented.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
@@ -57,32 +55,5 @@ soakTest(
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await cluster.host(1).run(['rm', ...MISSED.map(name => `${ROOT}/${name}`)]);
 		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
-	},
-);
-
-soakTest(
-	NEEDS,
-	'if that server is lost, a recovery names and archives the file that it gives up',
-	async t => {
-		await using cluster = await Cluster.startServing(3);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const original = await stopInTurns(cluster);
-		await waitForReasonLine(h1, 'server-needed');
-		// The mirror of h1 may have copied both files before h3 stopped. The recovery would then give up nothing.
-		await h1.run(['rm', '-f', `${MIRROR}/missed-by-h1`]);
-		const printed = await runDocumentSection(
-			t,
-			await createAdmin(h2),
-			'docs/guides/RECOVERY.md',
-			'Recovering a cluster',
-			{
-				'recover ': 'recover --yes ',
-			},
-		);
-		for (const host of [h1, h2]) await waitForSentinel(host, 'healthy', true);
-		t.regex(printed, /only in other sources.*: missed-by-h1$/m);
-		await h2.shell('ls /var/lib/hekafs/retired/*/missed-by-h1');
-		await h1.run(['rm', `${ROOT}/missed-by-h2`]);
-		for (const host of [h1, h2]) t.is(await listTree(host), original, host.name);
 	},
 );

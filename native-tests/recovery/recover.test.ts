@@ -48,7 +48,13 @@ nativeTest(
 		const unconfirmed = await h4.hfs(['recover']);
 		t.is(unconfirmed.exitCode, 2, unconfirmed.stderr);
 		t.regex(unconfirmed.stdout, /^\* +brick of h3 .* ago\)/m);
+		const retired = await h3.hfs(['retire', 'h1']);
+		t.is(retired.exitCode, 6, retired.stderr);
+		t.regex(retired.stderr, /hfs_config recover/);
 		const admin = await createAdmin(h4);
+		const mistyped = await admin.bash(`echo yes | script -qec '${command}' /dev/null`);
+		t.is(mistyped.exitCode, 6, mistyped.stdout);
+		t.regex(mistyped.stdout, /not confirmed/);
 		const printed = await runConfirmed(t, admin, command);
 		t.log(printed);
 		for (const host of [h4, h3]) {

@@ -24,9 +24,9 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 		'security/ membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/cli/plugins/': 'daemon/hooks daemon/validators',
 	'src/cli/maintain/': 'commands/guides repair/scrub repair/split-brain cluster/markers',
-	'src/cli/servers/': `${CHANGES_OF_SET} commands/guides membership/back-to-back recovery/operator recovery/recover.`,
+	'src/cli/servers/': `${CHANGES_OF_SET} commands/guides membership/back-to-back recovery/recover.`,
 	'src/cluster/':
-		'security/ cluster/frozen-node cluster/status-page cluster/locks daemon/metrics membership/odd-members',
+		'security/ cluster/single-server cluster/frozen-node cluster/status-page cluster/locks daemon/metrics membership/odd-members',
 	'src/cluster/identity/': 'membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
@@ -40,8 +40,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/overlay/': `${CALLS} ${READS} daemon/journal gluster/denied-files gluster/failed-append`,
 	'src/overlay/handover/': 'daemon/restart daemon/takeover-failure cluster/restart membership/upgrade',
 	'src/overlay/inotify/': 'overlay/watchers cluster/watcher',
-	'src/overlay/locks/':
-		'cluster/lock cluster/ctdb cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
+	'src/overlay/locks/': 'cluster/lock cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
 	'src/overlay/plugins/': 'daemon/hooks daemon/validator daemon/apply cluster/hooks',
 	'src/overlay/stages/': `${READS} daemon/journal daemon/undo cluster/apply cluster/nearly-full cluster/no-quorum overlay/watchers`,
 	'src/overlay/validation/': 'daemon/validator daemon/moved daemon/restart cluster/hooks',
@@ -51,7 +50,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/repair/brick-health/':
 		'cluster/bad- cluster/nearly-full repair/full-disk repair/rollback repair/dead-client repair/mistaken',
 	'src/repair/purge/': 'repair/purge',
-	'src/repair/quorum-loss/': 'recovery/recover recovery/off-in-turns recovery/operator',
+	'src/repair/quorum-loss/': 'recovery/recover recovery/off-in-turns',
 	'src/repair/scrub/': 'repair/scrub repair/automatic-scrub repair/xattr-budget repair/reverted-write',
 	'src/repair/seed/': 'membership/new-server membership/growth repair/rebuild',
 	'src/repair/split-brain/': 'repair/split-brain recovery/power-cut',
@@ -67,11 +66,11 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'docs/guides/': 'commands/guides',
 	'docs/guides/NODES.md':
 		'commands/guides membership/cloned membership/emptied membership/new-addresses membership/replaced',
-	'docs/guides/RECOVERY.md': 'commands/guides recovery/recover. recovery/off-in-turns',
+	'docs/guides/RECOVERY.md': 'commands/guides recovery/recover.',
 	'docs/guides/TROUBLESHOOTING.md':
 		'commands/guides cluster/odd-clusters repair/automatic-scrub repair/rebuild repair/split-brain',
 	'docs/tutorial/': 'commands/demo cluster/locked-updates',
-	'examples/': 'commands/guides commands/ansible cluster/locked-updates cluster/hooks daemon/validator-user',
+	'examples/': 'commands/guides commands/ansible cluster/hooks daemon/validator-user',
 	'packaging/': 'commands/ daemon/service membership/upgrade',
 	'scripts/': 'commands/',
 	'hekafs-up': 'commands/hekafs-up commands/demo',

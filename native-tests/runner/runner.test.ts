@@ -107,7 +107,6 @@ test('a change selects the tests of its folder, the users of a helper, or all te
 		'daemon/apply',
 	]);
 	t.deepEqual(select('native-tests/support/cluster/replacing.ts'), [
-		'cluster/ctdb',
 		'cluster/restart',
 		'repair/resurrected-files',
 	]);

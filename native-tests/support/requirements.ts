@@ -86,16 +86,10 @@ const CHECKS = {
 		missing: 'mkfs.btrfs (package btrfs-progs), btrfs in the kernel',
 		check: () => hasProgram('mkfs.btrfs') && hasFilesystem('btrfs'),
 	},
-	ctdb: {
-		missing: 'the helper of the package ctdb',
-		check: () => existsSync('/usr/libexec/ctdb/ctdb_mutex_fcntl_helper'),
-	},
 	debhelper: {missing: 'dh (package debhelper)', check: () => hasProgram('dh')},
 	chromium: {missing: 'chromium', check: () => hasProgram('chromium')},
 	lintian: {missing: 'lintian', check: () => hasProgram('lintian')},
 	inotify: {missing: 'inotifywait (package inotify-tools)', check: () => hasProgram('inotifywait')},
-	incron: {missing: 'incrond (package incron)', check: () => hasProgram('incrond')},
-	lsyncd: {missing: 'lsyncd', check: () => hasProgram('lsyncd')},
 	ansible: {
 		missing: 'ansible-playbook (package ansible-core)',
 		check: () => hasProgram('ansible-playbook'),

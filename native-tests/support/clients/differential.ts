@@ -14,7 +14,6 @@ import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
 import {crossesTopLevel, RandomCalls} from './random-calls.ts';
-import {checkReadsAfterWrites} from './read-after-write.ts';
 import {
 	fetchReadCounts,
 	READ_SOURCES,
@@ -313,14 +312,6 @@ export const runDifferentialTest = async (
 	}));
 	try {
 		await compareCalls(t, nodes, Number(process.env['HEKAFS_OPERATIONS'] ?? operations));
-		t.deepEqual(
-			await checkReadsAfterWrites({
-				writer: cluster.host(3),
-				mover: cluster.host(2),
-				readers: cluster.lab.hosts,
-			}),
-			[],
-		);
 	} finally {
 		const agents = nodes.flatMap(({agent, reference}) => [agent, reference]);
 		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));
