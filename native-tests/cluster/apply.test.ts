@@ -13,7 +13,7 @@ import {
 } from '../support/cluster/releases.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {nativeTest, LAB} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -71,7 +71,10 @@ nativeTest(
 		);
 		t.like(await resume(), {exitCode: 0});
 		await writer.waitForOutput(/written/);
-		for (const reader of [near, far]) t.is((await reader.waitForOutput(/2\n/)).input, '1\n2\n');
+		for (const reader of [near, far]) {
+			t.is((await reader.waitForOutput(/2\n/)).input, '1\n2\n');
+			reader.signal('SIGKILL');
+		}
 		await backup;
 		t.is(await h2.shell('tar -xOf /srv/during.tar ./app/a ./app/b ./app/kept/c'), '2\n2\n2\n');
 		await runHfsConfig(h3, 'restore', RELEASE_TARGET, '--at', at, '--yes');
@@ -139,7 +142,7 @@ done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
 const ROTATIONS = bySize({small: 1, full: 20});
 
-nativeTest(
+soakTest(
 	[...NEEDS, 'haproxy'],
 	'rotates a certificate with its key under HAProxy, and rolls back a failed reload',
 	async t => {

@@ -2,9 +2,9 @@
 import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {mountDisk} from '../support/faults/loop-disk.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 
-nativeTest([...LAB, 'gluster', 'btrfs'], 'serve and doctor warn of a brick on btrfs', async t => {
+soakTest([...LAB, 'gluster', 'btrfs'], 'serve and doctor warn of a brick on btrfs', async t => {
 	await using cluster = await Cluster.up(1, {beforeStart: async host => mountDisk(host, 'btrfs')});
 	const h1 = cluster.host(1);
 	t.regex(await runHfsConfig(h1, 'serve', '--bootstrap'), /^Warning: the brick is on btrfs/m);

@@ -62,7 +62,7 @@ const checkUntilMirrorServes = async (
 	});
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'closing a duplicate and asking for capabilities need neither a server nor a lease',
 	async t => {
@@ -87,7 +87,7 @@ for _ in range(${rounds}):
 	},
 );
 
-nativeTest(NEEDS, 'a write or removal after a remote directory swap affects the new directory', async t => {
+soakTest(NEEDS, 'a write or removal after a remote directory swap affects the new directory', async t => {
 	const {hosts, agents} = await setUp(t, 'swap', 'mkdir d e; printf old >d/f; printf old >e/f');
 	const [a1, a2] = agents;
 	const swap = async (directory: string): Promise<void> => {
@@ -150,26 +150,22 @@ nativeTest(NEEDS, 'the next call sees a remote change of content, attributes or 
 	t.deepEqual(await a1.run('list', ''), ['last']);
 });
 
-nativeTest(
-	NEEDS,
-	'a directory that another node has moved can be renamed into a third directory',
-	async t => {
-		const {hosts, agents} = await setUp(t, 'moved', 'mkdir -p a/x/below b c; printf one >a/x/below/f');
-		const [a1, a2] = agents;
-		// The first lookup of each new name is the one that rename(2) makes, from the servers and then from the mirror.
-		for (const isMirrored of [false, true]) {
-			t.is(await a1.run('read', 'a/x/below/f'), 'one');
-			await a2.run('rename', 'a/x', 'b/x');
-			if (isMirrored) await readUntilMirrorServes(hosts[0], async () => a1.run('list', 'c'));
-			await a1.run('rename', 'b/x', 'c/x');
-			t.is(await a1.run('read', 'c/x/below/f'), 'one');
-			await a2.run('rename', 'c/x/below', 'b/below');
-			await a1.run('rename', 'b/below', 'c/x/below');
-			await a1.run('rename', 'c/x', 'a/x');
-		}
-		t.is(await a2.run('read', 'a/x/below/f'), 'one');
-	},
-);
+soakTest(NEEDS, 'a directory that another node has moved can be renamed into a third directory', async t => {
+	const {hosts, agents} = await setUp(t, 'moved', 'mkdir -p a/x/below b c; printf one >a/x/below/f');
+	const [a1, a2] = agents;
+	// The first lookup of each new name is the one that rename(2) makes, from the servers and then from the mirror.
+	for (const isMirrored of [false, true]) {
+		t.is(await a1.run('read', 'a/x/below/f'), 'one');
+		await a2.run('rename', 'a/x', 'b/x');
+		if (isMirrored) await readUntilMirrorServes(hosts[0], async () => a1.run('list', 'c'));
+		await a1.run('rename', 'b/x', 'c/x');
+		t.is(await a1.run('read', 'c/x/below/f'), 'one');
+		await a2.run('rename', 'c/x/below', 'b/below');
+		await a1.run('rename', 'b/below', 'c/x/below');
+		await a1.run('rename', 'c/x', 'a/x');
+	}
+	t.is(await a2.run('read', 'a/x/below/f'), 'one');
+});
 
 // On a slow machine the change itself outlasts a lease, so only the unit tests of Announcer prove that it waits.
 nativeTest(NEEDS, 'a node that held a lease reads a remote change as soon as it has returned', async t => {
@@ -418,7 +414,7 @@ soakTest(
 	},
 );
 
-nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
+soakTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
 	const cluster = await fourNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await mountManually(t, h2);
@@ -491,7 +487,7 @@ nativeTest(
 );
 
 // This test is last because it leaves h4 powered off.
-nativeTest(
+soakTest(
 	NEEDS,
 	'after a writer is killed while announced, the mirrors serve its unjournaled write',
 	async t => {

@@ -99,7 +99,7 @@ const checkResumes = async (t: ExecutionContext, host: Host, script: string): Pr
 const isDisconnected = (cluster: Cluster, server: Host, {name}: Host): boolean =>
 	cluster.readDaemonOutput(server).includes(`of ${name}, which held an internal lock`);
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'only a frozen node that blocks others is disconnected, and failed calls end `healthy`',
 	async t => {

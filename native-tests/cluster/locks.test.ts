@@ -260,7 +260,7 @@ nativeTest(NEEDS, 'locks and open replaced files survive a rolling restart of th
 	t.deepEqual(await reader.call('pwrite', 'f', 0, 'lost'), {errno: 'ESTALE'});
 });
 
-nativeTest(NEEDS, 'a remount keeps the locks of the node', async t => {
+soakTest(NEEDS, 'a remount keeps the locks of the node', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const start = await createLockerFactory(t, h1);

@@ -4,7 +4,7 @@
 import type {Page} from 'playwright-core';
 import {Chromium} from '../support/clients/chromium.ts';
 import {ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../support/wait-for.ts';
 import {MANUAL_MOUNT, mountManually} from '../support/cluster/manual-mount.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
@@ -37,7 +37,7 @@ const listTabStops = async (page: Page): Promise<string[]> => {
 	return stops;
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external',
 	async t => {

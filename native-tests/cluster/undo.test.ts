@@ -1,6 +1,7 @@
 /** `restore --at` on three servers, of which two have wrong clocks: an accident, random changes, and a crash. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel, SENTINELS} from '../support/cluster/cluster.ts';
+import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
@@ -12,6 +13,7 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = [...LAB, 'gluster'] as const;
 const HOUR_MS = 3_600_000;
 const YEARS_MS = 3000 * 24 * HOUR_MS;
+const withWrongClocks = sharedCluster(3, 3, {hostEnv: {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)}});
 
 const sh = async (host: Host, script: string, ...args: string[]): Promise<string> =>
 	host.run(['sh', '-ec', script, 'sh', ROOT, ...args], {timeoutMs: 120_000});
@@ -84,19 +86,16 @@ const restoreRandomStates = async (t: ExecutionContext, hosts: readonly Host[]):
 	}
 };
 
-nativeTest(
-	NEEDS,
-	'restores the tree exactly after rm -rf, and at random moments of three writers',
-	async t => {
-		const hostEnv = {h2: shiftClock(HOUR_MS), h3: shiftClock(-HOUR_MS)};
-		await using cluster = await Cluster.startServing(3, 3, {hostEnv});
-		const {hosts} = cluster.lab;
-		const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
-		t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
-		await undoAccident(t, hosts);
-		await restoreRandomStates(t, hosts);
-		t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
-	},
+nativeTest(NEEDS, 'restores the tree exactly after rm -rf', async t => {
+	const cluster = await withWrongClocks(t);
+	const {time} = JSON.parse(await runHfsConfig(cluster.host(2), 'status', '--json')) as {time: string};
+	t.true(Date.parse(time) > Date.now() + HOUR_MS / 2, 'the clock is shifted');
+	await undoAccident(t, cluster.lab.hosts);
+	t.is(await sh(cluster.host(1), 'find /var/lib/hekafs/bricks/*/.hekafs/history -perm /077'), '');
+});
+
+soakTest(NEEDS, 'restores the tree exactly at random moments of three writers', async t =>
+	restoreRandomStates(t, (await withWrongClocks(t)).lab.hosts),
 );
 
 const SHIFT_FILE = '/run/clock-shift';
@@ -111,7 +110,7 @@ soakTest(
 	NEEDS,
 	'wrong clocks on one server or on all change no recorded time and no random state',
 	async t => {
-		await using cluster = await Cluster.startServing(3, 3, {env: shiftClock(0, SHIFT_FILE)});
+		const cluster = await sharedCluster(3, 3, {env: shiftClock(0, SHIFT_FILE)})(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const seed = process.env['HEKAFS_SEED'] ?? String(Date.now());
 		t.log(`HEKAFS_SEED=${seed}`);

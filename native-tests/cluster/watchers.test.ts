@@ -33,7 +33,7 @@ nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point
 	t.notRegex(opens.output(), new RegExp(`^${cluster.daemon(h1).pid} `, 'm'));
 });
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify'],
 	'watchers get events for remote changes once the content is readable',
 	async t => {

@@ -22,13 +22,13 @@ type CommitFault =
 	| 'power cut of another server'
 	| 'power cut of all servers';
 
-/** The small run interrupts a commit before its decision, and at three steps after it. */
+/** The small run interrupts a commit once before its decision, and once after it. */
 const SMALL: Record<CommitFault, typeof STEPS> = {
-	kill: ['placed-one', 'recorded'],
+	kill: ['placed-one'],
 	'power cut': [],
 	stall: ['compared'],
 	'power cut of another server': [],
-	'power cut of all servers': ['removed'],
+	'power cut of all servers': [],
 };
 
 const useCluster = sharedCluster(3);

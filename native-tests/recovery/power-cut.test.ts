@@ -4,7 +4,7 @@ import {Cluster, ROOT} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'xfs'] as const;
@@ -139,24 +139,20 @@ const checkSavesSurviveCut = async (t: ExecutionContext, cluster: Cluster): Prom
 
 // On mixed disks, a replica that survives on one filesystem could hide a loss on the other.
 for (const filesystem of FILESYSTEMS) {
-	nativeTest(
-		NEEDS,
-		`no change is lost when servers lose power, also during saves: ${filesystem}`,
-		async t => {
-			// The copy of an image would lack the flags that make a new brick synchronous.
-			await using cluster = await Cluster.startServing(3, 3, {
-				isFresh: true,
-				beforeStart: async host => mountDisk(host, filesystem),
-			});
-			const {hosts} = cluster.lab;
-			// The consistency checker cuts the power of a single server at every size.
-			for (const victims of bySize({small: [hosts], full: [hosts.slice(2), hosts]})) {
-				await cluster.host(1).run(['rm', '-rf', `${ROOT}/d`]);
-				await checkChangesSurviveCut(t, cluster, victims);
-			}
-			await checkSavesSurviveCut(t, cluster);
-		},
-	);
+	nativeTest(NEEDS, `no change is lost when servers lose power: ${filesystem}`, async t => {
+		// The copy of an image would lack the flags that make a new brick synchronous.
+		await using cluster = await Cluster.startServing(3, 3, {
+			isFresh: true,
+			beforeStart: async host => mountDisk(host, filesystem),
+		});
+		const {hosts} = cluster.lab;
+		// The consistency checker cuts the power of a single server at every size.
+		for (const victims of bySize({small: [hosts], full: [hosts.slice(2), hosts]})) {
+			await cluster.host(1).run(['rm', '-rf', `${ROOT}/d`]);
+			await checkChangesSurviveCut(t, cluster, victims);
+		}
+		if (HAS_SOAK_TESTS) await checkSavesSurviveCut(t, cluster);
+	});
 }
 
 /** Renames that reached only one server's disk. GlusterFS records no pending heal for them while all servers are up. */

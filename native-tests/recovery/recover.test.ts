@@ -15,6 +15,7 @@ import {
 } from '../support/cluster/recovery.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {HAS_SOAK_TESTS} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
@@ -94,10 +95,13 @@ nativeTest(
 		await writer.exited;
 		t.is(writer.output(), '');
 		await h1.run(['rm', `${ROOT}/tick`]);
+		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+		if (!HAS_SOAK_TESTS) return;
+
 		await runHfsConfig(h1, 'serve');
 		await cluster.waitForIdenticalBricks([h4, h1]);
 		await runHfsConfig(h1, 'scrub');
-		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+		t.is(await listTree(h1), original);
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		t.deepEqual((await runDoctor(h4)).findings, []);
 	},

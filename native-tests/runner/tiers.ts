@@ -26,7 +26,6 @@ type Tier = (typeof TIERS)[number];
  */
 const SUITES: Readonly<Record<string, readonly string[]>> = {
 	'one server': [
-		'cluster/status-page',
 		'overlay/passthrough',
 		'overlay/extremes',
 		'overlay/random',
