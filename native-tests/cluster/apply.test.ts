@@ -1,5 +1,6 @@
 /** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {
@@ -46,6 +47,7 @@ nativeTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await closeHistoryGaps(h1);
 		const before = await applyRelease(h1, 1);
 		await using near = await h1.spawn(['python3', '-c', READER]);
 		await using far = await h2.spawn(['python3', '-c', READER]);

@@ -25,14 +25,16 @@ nativeTest(
 			for (const host of [h1, h2, h3]) await waitForSentinel(host, 'writable', writable);
 			return performance.now() - startMs;
 		};
-		const baselineMs = await measurePropagation('true', true);
 		const tamper = async (
 			change: string,
 			restore: string,
 			code: string,
 			expectedUuid: string,
 		): Promise<void> => {
+			const beforeMs = await measurePropagation('true', true);
 			const elapsedMs = await measurePropagation(change, false);
+			// The load of the machine can change at any moment.
+			const baselineMs = Math.max(beforeMs, await measurePropagation('true', false));
 			const timing = `${elapsedMs.toFixed(0)} ms; polling alone takes ${baselineMs.toFixed(0)} ms`;
 			t.log(`${code}: the gate is closed on all nodes after ${timing}`);
 			// A marker that is written in place leaves its directory unchanged, so its cached content must expire first.
