@@ -1,5 +1,6 @@
 /** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {
@@ -13,7 +14,7 @@ import {
 } from '../support/cluster/releases.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {nativeTest, LAB} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
 
@@ -46,6 +47,7 @@ nativeTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await closeHistoryGaps(h1);
 		const before = await applyRelease(h1, 1);
 		await using near = await h1.spawn(['python3', '-c', READER]);
 		await using far = await h2.spawn(['python3', '-c', READER]);
@@ -71,7 +73,10 @@ nativeTest(
 		);
 		t.like(await resume(), {exitCode: 0});
 		await writer.waitForOutput(/written/);
-		for (const reader of [near, far]) t.is((await reader.waitForOutput(/2\n/)).input, '1\n2\n');
+		for (const reader of [near, far]) {
+			t.is((await reader.waitForOutput(/2\n/)).input, '1\n2\n');
+			reader.signal('SIGKILL');
+		}
 		await backup;
 		t.is(await h2.shell('tar -xOf /srv/during.tar ./app/a ./app/b ./app/kept/c'), '2\n2\n2\n');
 		await runHfsConfig(h3, 'restore', RELEASE_TARGET, '--at', at, '--yes');
@@ -139,7 +144,7 @@ done`;
 const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
 const ROTATIONS = bySize({small: 1, full: 20});
 
-nativeTest(
+soakTest(
 	[...NEEDS, 'haproxy'],
 	'rotates a certificate with its key under HAProxy, and rolls back a failed reload',
 	async t => {

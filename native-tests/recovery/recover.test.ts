@@ -15,6 +15,7 @@ import {
 } from '../support/cluster/recovery.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
+import {HAS_SOAK_TESTS} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
@@ -48,7 +49,13 @@ nativeTest(
 		const unconfirmed = await h4.hfs(['recover']);
 		t.is(unconfirmed.exitCode, 2, unconfirmed.stderr);
 		t.regex(unconfirmed.stdout, /^\* +brick of h3 .* ago\)/m);
+		const retired = await h3.hfs(['retire', 'h1']);
+		t.is(retired.exitCode, 6, retired.stderr);
+		t.regex(retired.stderr, /hfs_config recover/);
 		const admin = await createAdmin(h4);
+		const mistyped = await admin.bash(`echo yes | script -qec '${command}' /dev/null`);
+		t.is(mistyped.exitCode, 6, mistyped.stdout);
+		t.regex(mistyped.stdout, /not confirmed/);
 		const printed = await runConfirmed(t, admin, command);
 		t.log(printed);
 		for (const host of [h4, h3]) {
@@ -88,10 +95,13 @@ nativeTest(
 		await writer.exited;
 		t.is(writer.output(), '');
 		await h1.run(['rm', `${ROOT}/tick`]);
+		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+		if (!HAS_SOAK_TESTS) return;
+
 		await runHfsConfig(h1, 'serve');
 		await cluster.waitForIdenticalBricks([h4, h1]);
 		await runHfsConfig(h1, 'scrub');
-		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);
+		t.is(await listTree(h1), original);
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		t.deepEqual((await runDoctor(h4)).findings, []);
 	},
