@@ -18,7 +18,7 @@ import {Cluster, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
 import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, soakTest} from '../support/requirements.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -74,7 +74,7 @@ const openStore = async (hosts: readonly Host[]): Promise<Store> => ({
 	takeRequests: await startRequestCounter(hosts),
 });
 
-soakTest(
+nativeTest(
 	[...LAB, 'gluster'],
 	'reads, writes and background work stay within their request budgets',
 	async t => {

@@ -12,7 +12,7 @@ import {waitFor} from '../support/wait-for.ts';
 const ROUNDS = bySize({small: 1, full: 30});
 const threeServers = sharedCluster(3);
 
-soakTest(
+nativeTest(
 	[...LAB, 'gluster', 'inotify'],
 	'open files and locks survive a rolling reload of hekafsd',
 	async t =>
