@@ -199,7 +199,8 @@ export default {
 	options: {typeAware: true, reportUnusedDisableDirectives: 'error'},
 	categories: {correctness: 'error'},
 	// Validators have a default export, as docs/guides/PLUGINS.md says, and so have the files that configure tools.
-	ignorePatterns: ['examples/', '/*.js'],
+	// The rules need types, which the CommonJS in scripts/ lacks.
+	ignorePatterns: ['examples/', '/*.js', 'scripts/'],
 	rules: {
 		...Object.fromEntries(STRICT.map(name => [name, 'error'])),
 		'typescript/no-confusing-void-expression': ['error', {ignoreArrowShorthand: true}],

@@ -1,61 +1,73 @@
 #!/bin/bash
-# bundle.sh: bundles the output of tsc into dist/bin, with one file per program, thread and dynamic import. Part of
-# the build (ADR-0030).
+# bundle.sh: bundles the output of tsc into dist/bin, with one CommonJS file per program and thread. Part of the build
+# (ADR-0030).
 set -eu
 export LC_ALL=C.UTF-8
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
+out=dist/bin.new
 
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
-# unique.
-entries=(
-	daemon/hekafsd cli/hfs-config cli/doctor/try-xattr
+# unique. The large ones get a code cache.
+cached=(daemon/hekafsd cli/hfs-config overlay/serving-thread overlay/generations/root-thread)
+plain=(
+	cli/doctor/try-xattr
 	system/subprocess/launcher-process overlay/plugins/runner-process overlay/inotify/replay-process repair/scrub/scrub-process repair/seed/seed-process
-	overlay/serving-thread overlay/generations/root-thread
 )
-entries=("${entries[@]/%/.js}")
-
-# Bundled CommonJS modules need require().
-require="import {createRequire as requireFrom} from 'node:module'; const require = requireFrom(import.meta.url);"
 
 # koffi stays external, because it loads its native addon from its package. The native addon of msgpackr is optional,
 # and its loader would pull child_process and its dependencies into every thread.
 bundle() {
-	node_modules/.bin/esbuild "$@" --bundle --splitting --format=esm --platform=node --target=node20.19 --log-level=warning \
-		--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --out-extension:.js=.mjs
+	node_modules/.bin/esbuild "$@" --bundle --platform=node --target=node20.19 --log-level=warning --external:koffi --alias:msgpackr=msgpackr/pack
 }
 
-rm -rf dist/bin.new
-# Chunks that all programs share would make each of them parse the others' code at startup.
-for entry in "${entries[@]}"; do bundle "dist/src/$entry" --outdir=dist/bin.new; done
+bundle_entries() { # bundle_entries NAME-PATTERN ENTRY...
+	local entries=("${@:2}")
+	entries=("${entries[@]/#/dist/src/}")
+	bundle "${entries[@]/%/.js}" --outdir=$out --entry-names="$1" --format=cjs --define:import.meta.url=importMetaUrl \
+		"--banner:js='use strict'; const importMetaUrl = require('node:url').pathToFileURL(__filename).href;"
+}
+
+rm -rf $out
+bundle_entries '[name]' "${plain[@]}"
+# The crash takeover tells builds apart by the digests in these names (src/daemon/takeover.ts).
+bundle_entries '[name].[hash].bundle' "${cached[@]}"
 # A single character beyond Latin-1 makes V8 store the whole file with two bytes per character, in every thread. Strip
-# them from comments.
-sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.mjs
-if grep -nP '[^\x00-\xFF]' dist/bin.new/*.mjs; then
+# them from comments. A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
+sed -i -E '1{/^#!/d}; /^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' $out/*.js
+chmod -x $out/*.js
+if grep -nP '[^\x00-\xFF]' $out/*.js; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1
 fi
 
-# libuv reads its pool size once, and loading an ES module already starts the pool. So the entry points are CommonJS
-# (ADR-0086).
-echo '{"type": "commonjs"}' >dist/bin.new/package.json
-cat >dist/bin.new/hekafsd.js <<'END'
+echo '{"type": "commonjs"}' >$out/package.json
+cat >$out/hekafsd.js <<'END'
 #!/usr/bin/env node
 // Calls that hang on a mount can occupy about 20 threads, and DNS lookups half of the pool. The first call starts the pool; subprocesses must not inherit its size.
 process.env.UV_THREADPOOL_SIZE = '48';
 require('node:fs').access('/', () => undefined);
 delete process.env.UV_THREADPOOL_SIZE;
-import('./hekafsd.mjs');
 END
-cat >dist/bin.new/hfs-config.js <<'END'
+cat >$out/hfs-config.js <<'END'
 #!/usr/bin/env node
-// Node's exit code for an unsettled top-level await. It applies unless the program sets its own.
+// Applies if the event loop drains before the command has ended, as Node does for an unsettled top-level await.
 process.exitCode = 13;
-import('./hfs-config.mjs');
 END
-chmod +x dist/bin.new/{hekafsd,hfs-config}.js
+chmod +x $out/{hekafsd,hfs-config}.js
+for file in "$out"/*.bundle.js; do
+	name=${file##*/}
+	echo "require('./code-cache.cjs').run(\`\${__dirname}/$name\`);" >>"$out/${name%%.*}.js"
+done
+# Between unpacking and reload, a running hekafsd 0.4.0 starts threads and subprocesses by these names.
+for file in "$out"/*-{thread,process}.js; do echo "import './${file##*/}';" >"${file%.js}.mjs"; done
+cp scripts/code-cache.cjs $out
+node $out/code-cache.cjs $out/*.bundle.js
 rm -rf dist/bin
-mv dist/bin.new dist/bin
+mv $out dist/bin
 
-# Native tests start this overlay more than a hundred times. It shares hekafsd's thread bundles.
-bundle dist/native-tests/support/overlay/overlay-process.js --outdir=dist/native-tests/bin
-ln -sfr dist/bin/{serving-thread,root-thread,replay-process}.mjs dist/native-tests/bin/
+# Native tests start this overlay more than a hundred times. It shares hekafsd's thread bundles, and stays an ES module
+# for its top-level await. Its CommonJS dependencies need require().
+rm -rf dist/native-tests/bin
+bundle dist/native-tests/support/overlay/overlay-process.js --outdir=dist/native-tests/bin --format=esm \
+	"--banner:js=import {createRequire as requireFrom} from 'node:module'; const require = requireFrom(import.meta.url);"
+ln -sfr dist/bin/{serving-thread,root-thread,replay-process}.js dist/native-tests/bin/

@@ -39,8 +39,6 @@ unpack_module() {
 # libraries.
 gather_app() {
 	cp -R "$root/dist/bin" "$app/dist/bin"
-	# These modules are only imported. With a shebang, lintian would require a dependency on nodejs.
-	sed -i '1{/^#!/d}' "$app"/dist/bin/*.mjs
 	cp "$root/package.json" "$root/package-lock.json" "$app"
 	(
 		cd "$app"
@@ -58,6 +56,13 @@ gather_app() {
 	find "$app/node_modules" -type f ! -name '*.node' -exec chmod 644 {} +
 	mv "$work/node/bin/node" "$app/bin/node"
 	mv "$work/node/LICENSE" "$app/bin/LICENSE.node"
+}
+
+# Replaces the build's code caches with those of the package's Node.js. A cross build cannot run that, and has none.
+write_code_caches() {
+	rm "$app"/dist/bin/*.cache
+	[ "$architecture" = "$(dpkg --print-architecture)" ] || return 0
+	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/*.bundle.js
 }
 
 # Writes the changelog and the copyright file that dpkg requires.
@@ -85,6 +90,7 @@ write_debian_files() {
 }
 
 gather_app
+write_code_caches
 cp -R "$root/packaging" "$tree/packaging"
 rm -rf "$tree"/packaging/{debian,node-24,install-units}
 cp -R "$root/docs" "$root/examples" "$root/README.md" "$root/dist/man" "$root/dist/completion" "$tree"

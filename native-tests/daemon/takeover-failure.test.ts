@@ -99,7 +99,6 @@ const STOP_IN_TAKEOVER = `const fs = require('node:fs'), {writeSync} = fs;
 fs.writeSync = (...args) => {
 	if (String(args[1]).includes('"attempts":1')) {
 		fs.writeSync = writeSync;
-		require('node:module').syncBuiltinESMExports();
 		console.log('stopped in the takeover');
 		process.kill(process.pid, 'SIGSTOP');
 	}

@@ -54,4 +54,6 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const)
 	});
 // `hfs_config status | head` must not end with a stack trace.
 process.stdout.on('error', () => process.exit(EXIT.failure));
-process.exitCode = await run(process.argv.slice(2), processTerminal(), interrupted.signal);
+void run(process.argv.slice(2), processTerminal(), interrupted.signal).then(
+	code => (process.exitCode = code),
+);

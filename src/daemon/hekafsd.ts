@@ -23,5 +23,7 @@ keepHeapsSmall();
 // Each new heap resets the growth factor to 2 for all heaps (Heap::ConfigureHeap).
 process.on('worker', worker => worker.once('online', keepHeapsSmall));
 // Tune malloc before loading the daemon, or rarely used tables would fill the memory that loading frees.
-(await import('../system/posix/process-memory.ts')).limitMallocOverhead();
-await import('./daemon.ts');
+void import('../system/posix/process-memory.ts').then(async ({limitMallocOverhead}) => {
+	limitMallocOverhead();
+	return import('./daemon.ts');
+});

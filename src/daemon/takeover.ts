@@ -105,8 +105,8 @@ const takeLock = async (record: number): Promise<boolean> =>
 	pollUntil(() => flock(record, LOCK.EX | LOCK.NB) >= 0, {intervalMs: POLL_MS, timeoutMs: LOCK_TIMEOUT_MS});
 
 /**
- * Hashes the code that defines the layout of the shared tables: the workers' bundle, and the main thread's bundle,
- * whose file name contains its digest (scripts/bundle.sh).
+ * Hashes the code that defines the layout of the shared tables: the bundles of the workers and of the main thread. A
+ * bundle's file name contains its digest, and the workers' entry point contains that name (scripts/bundle.sh).
  */
 const hashBinary = (): string =>
 	createHash('sha256')

@@ -1,5 +1,14 @@
-/** The bundled programs in dist/bin (scripts/bundle.sh): their companion files, startup and exit. */
-import {existsSync, readdirSync, readFileSync} from 'node:fs';
+/** The bundled programs in dist/bin (scripts/bundle.sh): their companion files, code caches, startup and exit. */
+import {
+	existsSync,
+	mkdtempSync,
+	readdirSync,
+	readFileSync,
+	rmSync,
+	truncateSync,
+	writeFileSync,
+} from 'node:fs';
+import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
@@ -22,14 +31,16 @@ test('bundles the entry point of every thread and subprocess', t => {
 		'all but version.ts and the manual pages',
 	);
 	t.deepEqual(
-		started.filter(name => !existsSync(join(root, 'dist/bin', `${name}.mjs`))),
+		started.filter(name => !existsSync(join(root, 'dist/bin', `${name}.js`))),
 		[],
 	);
 });
 
 const listBundlesWith = (text: string): string[] => {
 	const bin = join(root, 'dist/bin');
-	return readdirSync(bin).filter(name => readFileSync(join(bin, name), 'utf8').includes(text));
+	return readdirSync(bin).filter(
+		name => name.endsWith('.js') && readFileSync(join(bin, name), 'utf8').includes(text),
+	);
 };
 
 test('no bundle contains the loader for optional native addons', t => {
@@ -39,6 +50,37 @@ test('no bundle contains the loader for optional native addons', t => {
 test('no bundle contains the unused parts of zod', t => {
 	t.notDeepEqual(listBundlesWith('zod/v4/locales/en.js'), []);
 	t.deepEqual(listBundlesWith('zod/v4/locales/de.js'), [], 'only `import * as z` allows tree shaking');
+});
+
+const CODE_CACHE = join(root, 'dist/bin/code-cache.cjs');
+
+test('uses a code cache only if it is intact and matches the source and the flags', async t => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-code-cache-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const bundle = join(directory, 'a.js');
+	const run = async (...flags: readonly string[]): Promise<string> => {
+		const code = `const script = require(process.argv[1]).load(process.argv[2]);
+			script.runInThisContext()();
+			console.log(script.cachedDataRejected === false ? 'cached' : 'compiled')`;
+		const {all} = await execa(process.execPath, [...flags, '-e', code, CODE_CACHE, bundle], {all: true});
+		return all;
+	};
+	writeFileSync(bundle, 'console.log("old")');
+	await execa(process.execPath, [CODE_CACHE, bundle]);
+	t.is(await run(), 'old\ncached');
+	t.is(await run('--optimize-for-size'), 'old\ncompiled');
+
+	writeFileSync(bundle, 'console.log("new")');
+	t.is(await run(), 'new\ncompiled', 'the length is unchanged');
+
+	truncateSync(
+		join(
+			directory,
+			readdirSync(directory).find(name => name.endsWith('.cache'))!,
+		),
+		2,
+	);
+	t.is(await run(), 'new\ncompiled');
 });
 
 /** Runs a program with one flag, after evaluating `probe` in its process. */

@@ -1,5 +1,5 @@
 /** Derives a hekafsd from the current build that behaves like another version. */
-import {cpSync, readdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
+import {cpSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {hekafsdPath, repositoryPath} from '../programs.ts';
 
@@ -12,28 +12,27 @@ export const copyBuild = (directory: string): string => {
 	return path.join(bin, 'hekafsd.js');
 };
 
+const editFile = (file: string, edit: (text: string) => string): void =>
+	writeFileSync(file, edit(readFileSync(file, 'utf8')));
+
+/** Returns the path of the bundle that a hekafsd.js runs. */
+const findMainBundle = (program: string): string =>
+	path.join(path.dirname(program), /hekafsd\.\w+\.bundle\.js/.exec(readFileSync(program, 'utf8'))![0]);
+
 /** Patches a copied build so that its shared memory layout and handover format count as incompatible. */
 export const makeIncompatible = (program: string): void => {
-	const bin = path.dirname(program);
-	for (const name of readdirSync(bin)) {
-		const text = readFileSync(path.join(bin, name), 'utf8');
-		const changed = text.replace(/^(var FORMAT = )(\d+);$/m, '$1$2$2;');
-		writeFileSync(path.join(bin, name), name === 'serving-thread.mjs' ? `${text}\n// another\n` : changed);
-	}
+	editFile(findMainBundle(program), text => text.replace(/^( *FORMAT = )(\d+);$/m, '$1$2$2;'));
+	editFile(path.join(path.dirname(program), 'serving-thread.js'), text => `${text}// another\n`);
 };
 
 /** Gives the main thread's bundle of a copied build another digest, as a change that the workers do not import would. */
 export const changeMainBundle = (program: string): void => {
-	const bin = path.dirname(program);
-	const name = readdirSync(bin).find(each => each.startsWith('daemon-'))!;
-	renameSync(path.join(bin, name), path.join(bin, 'daemon-OTHER.mjs'));
-	const entry = path.join(bin, 'hekafsd.mjs');
-	writeFileSync(entry, readFileSync(entry, 'utf8').replace(name, 'daemon-OTHER.mjs'));
+	const bundle = findMainBundle(program);
+	const name = 'hekafsd.OTHER.bundle.js';
+	renameSync(bundle, path.join(path.dirname(program), name));
+	editFile(program, text => text.replace(path.basename(bundle), name));
 };
 
 /** Inserts JavaScript at the start of a copied program, after the shebang line. */
 export const prependCode = (program: string, code: string): void =>
-	writeFileSync(
-		program,
-		readFileSync(program, 'utf8').replace('\n', () => `\n${code}\n`),
-	);
+	editFile(program, text => text.replace('\n', () => `\n${code}\n`));

@@ -11,7 +11,7 @@ import {createOverlayShell, type OverlayShell} from './overlay-shell.ts';
 import {DEFAULT_TIMEOUT_MS, waitFor} from '../wait-for.ts';
 
 /** The bundle that scripts/bundle.sh builds from overlay-process.ts. */
-const PROGRAM = fileURLToPath(new URL('../../bin/overlay-process.mjs', import.meta.url));
+const PROGRAM = fileURLToPath(new URL('../../bin/overlay-process.js', import.meta.url));
 
 export interface OverlayStatsReply {
 	readonly nodes: number;

@@ -2,7 +2,6 @@
  * The root thread of one generation. It opens the root, refreshes the root's attributes, reclaims locks and finally
  * closes the generation's descriptors. Each of these can block on a dying mount, so no other thread does them.
  */
-import {once} from 'node:events';
 import {parentPort, workerData} from 'node:worker_threads';
 import {LEASE_MARGIN_MS} from '../../store/lease/protocol.ts';
 import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../system/posix/attributes.ts';
@@ -58,19 +57,11 @@ const reopener = new HandleReopener({handles, held, resolver, root, connections,
 
 const post = (message: RootMessage): void => parentPort?.postMessage(message);
 
-/** The thread is started in advance and waits here for its generation. */
-post({kind: 'ready'});
-const [task] = (await once(parentPort!, 'message')) as [RootTask];
-const generation = task?.generation ?? 0;
+/** The generation that `run` serves. */
+let generation = 0;
 
-const reclaimer = new LockReclaimer({
-	generation,
-	held,
-	reopener,
-	connections,
-	onLost: nodeid =>
-		post({kind: 'lock lost', path: resolvePath(inodes, {nodeid})?.toString() ?? 'a deleted file'}),
-});
+const postLostLock = (nodeid: number): void =>
+	post({kind: 'lock lost', path: resolvePath(inodes, {nodeid})?.toString() ?? 'a deleted file'});
 
 /**
  * Moves all locks to this generation immediately. If a lock waited for its holder's next call, another node could
@@ -92,7 +83,7 @@ const takeRequest = (condition: LockCondition): boolean => {
 	return handledRequests[condition] !== before;
 };
 
-const maintainLocks = (): void => {
+const maintainLocks = (reclaimer: LockReclaimer): void => {
 	const shouldCheck = takeRequest('checked');
 	const shouldReclaim = takeRequest('known');
 	if (!shouldCheck && !shouldReclaim && !held.mayHaveLocks) return;
@@ -118,6 +109,7 @@ const openDeferredHandles = (): void => {
 };
 
 const runMainLoop = (fd: number): void => {
+	const reclaimer = new LockReclaimer({generation, held, reopener, connections, onLost: postLostLock});
 	let currentSinceMs: number | undefined;
 	let locksMoved = false;
 	let grantsLocks = false;
@@ -139,7 +131,7 @@ const runMainLoop = (fd: number): void => {
 		if (root.stale && statDescriptor(fd, attributes) === 0) root.store(generation, attributes);
 		root.completeRefresh();
 		openDeferredHandles();
-		maintainLocks();
+		maintainLocks(reclaimer);
 		if (handles.hasRetired) closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
 	}
 };
@@ -179,4 +171,10 @@ const run = (mounted: MountedRoot): void => {
 	if (pinned.slot < 0) close(fd);
 };
 
-if (task !== null) run(task.mounted);
+// The thread is started in advance and waits here for its generation.
+parentPort!.once('message', (task: RootTask) => {
+	if (task === null) return;
+	generation = task.generation;
+	run(task.mounted);
+});
+post({kind: 'ready'});

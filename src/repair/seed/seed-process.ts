@@ -8,10 +8,12 @@ import {applyBrick} from './apply-brick.ts';
 import {exportBrick} from './export-brick.ts';
 import type {SeedTask} from './protocol.ts';
 
-try {
+const main = async (): Promise<void> => {
 	const task = JSON.parse(readFileSync(0, 'utf8')) as SeedTask;
 	process.stdout.write(String(task.kind === 'export' ? exportBrick(task) : await applyBrick(task)));
-} catch (error) {
+};
+
+main().catch((error: unknown) => {
 	process.stderr.write(describeError(error));
 	process.exitCode = 1;
-}
+});
