@@ -64,7 +64,8 @@ export const rebuildIndex = async (brick: string, clientNames: readonly string[]
 		if (links++ % LINKS_MAX === 0) base = join(index, `xattrop-${randomUUID()}`);
 		for (;;)
 			try {
-				return await link(base, join(index, gfid));
+				await link(base, join(index, gfid));
+				return;
 			} catch (error) {
 				if (hasErrorCode(error, 'EEXIST')) return;
 				if (!hasErrorCode(error, 'ENOENT')) throw error;
