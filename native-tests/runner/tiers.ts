@@ -294,8 +294,10 @@ export const listJobs = (selection: Selection): Job[] => {
 	}));
 	const node24 = (isWhole ? nativeJobs(SMOKE) : [...plainUnit, ...nativeJobs()]).map(onNode24);
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
-	// One smoke test covers both, as on Debian 13. The package test runs Node.js 24 with the installed GlusterFS.
-	const all = [...lint, ...unit, ...schedules, ...native, ...(isWhole ? otherGluster.map(onNode24) : [])];
+	// One smoke test covers both, as on Debian 13. The guides and the package run with the installed GlusterFS.
+	const onDebian13 = isWhole ? otherGluster.map(onNode24) : [];
+	const unrepeated = native.filter(({name}) => hasSoakTests || !isWhole || name !== 'cluster/smoke');
+	const all = [...lint, ...unit, ...schedules, ...unrepeated, ...onDebian13];
 	const jobs: Record<Tier, readonly UnscheduledJob[]> = {
 		quick: [
 			...lint,
