@@ -47,6 +47,8 @@ cat >$out/hekafsd.js <<'END'
 process.env.UV_THREADPOOL_SIZE = '48';
 require('node:fs').access('/', () => undefined);
 delete process.env.UV_THREADPOOL_SIZE;
+// After a reload, being killed while loading would leave a dead mount (ADR-0080). The bundle's listener gets the signal.
+if (process.env.HEKAFS_LEFT !== undefined) for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => undefined);
 END
 cat >$out/hfs-config.js <<'END'
 #!/usr/bin/env node

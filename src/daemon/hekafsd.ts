@@ -1,10 +1,10 @@
 #!/usr/bin/env node
-/** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then imports the daemon. */
+/** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then runs the daemon's modules. */
 import {setFlagsFromString} from 'node:v8';
 import {hasTestProfile} from '../system/util/timing-profile.ts';
 import {waitForStopSignal} from '../system/util/until-signal.ts';
 
-// After a reload, handle signals at once: being killed while loading would leave a dead mount (ADR-0080).
+// After a reload, this receives a signal that has arrived while the bundle was loading (scripts/bundle.sh).
 if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
 
 /**

@@ -121,3 +121,13 @@ for (const program of ['hekafsd.js', 'hfs-config.js'])
 			process.once('beforeExit', () => process.on('exit', sleep))`;
 		t.like(await runWithProbe(probe, program, '--version'), {signal: 'SIGALRM'});
 	});
+
+test('after a reload, SIGTERM does not kill hekafsd while it loads its bundle', async t => {
+	const probe = `process.env.HEKAFS_LEFT = '/nonexistent';
+		const {readFileSync} = fs;
+		fs.readFileSync = (file, ...rest) => {
+			if (String(file).endsWith('.bundle.js')) process.kill(process.pid, 'SIGTERM'), console.error('sent');
+			return readFileSync(file, ...rest);
+		}`;
+	t.like(await runWithProbe(probe, 'hekafsd.js', '--version'), {signal: undefined, stderr: 'sent'});
+});
