@@ -59,10 +59,11 @@ gather_app() {
 }
 
 # Replaces the build's code caches with those of the package's Node.js. A cross build cannot run that, and has none.
+# The threads' caches are of no use with the V8 flags that ship.
 write_code_caches() {
 	rm "$app"/dist/bin/*.cache
 	[ "$architecture" = "$(dpkg --print-architecture)" ] || return 0
-	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/*.bundle.js
+	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/{hekafsd,hfs-config}.*.bundle.js
 }
 
 # Writes the changelog and the copyright file that dpkg requires.
