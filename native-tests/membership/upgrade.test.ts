@@ -1,4 +1,4 @@
-/** Upgrades a real installation of version 0.3.0 node by node, with the package's postinst. */
+/** Upgrades a real installation of version 0.4.0 node by node, with the package's postinst. */
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -6,11 +6,11 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {Agent} from '../support/clients/agent.ts';
 import {checkReadsAfterWrites} from '../support/clients/read-after-write.ts';
-import {listBrickContent, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {listBrickContent, ROOT, waitForReason, waitForSentinel} from '../support/cluster/cluster.ts';
 import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
-import {buildOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
+import {buildOldCommit, COMMIT_OF_0_4_0, provideOldCommit} from '../support/daemon/old-build.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {waitForProgress, checkWritersUndisturbed} from '../support/clients/run-writers.ts';
@@ -49,17 +49,15 @@ const startOldVersion = async (host: Host, build: string): Promise<void> => {
 
 const readPid = async (host: Host, name: string): Promise<string> => host.readFile(`/run/hekafs/${name}.pid`);
 
-/** Installs this build, and waits until the cluster is healthy with the restarted brick. */
+/** Installs this build, and waits until the cluster is healthy. */
 const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]): Promise<void> => {
 	const [daemon, brick] = [await readPid(host, 'hekafsd'), await readPid(host, 'brick')];
 	await unpack(host, repositoryPath);
-	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.3.0`), '');
+	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.4.0`), '');
 	t.is(await readPid(host, 'hekafsd'), daemon, 'a reload, not a restart');
-	await waitFor(async () => (await readPid(host, 'brick')) !== brick, {
-		what: `the brick of ${host.name} has restarted`,
-	});
 	await waitForProgress(hosts.slice(-1));
 	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
+	t.is(await readPid(host, 'brick'), brick, 'the brick keeps running');
 };
 
 /** Changes a file on one node, and reverts it on another. */
@@ -87,11 +85,11 @@ const withReadChecks = async (
 	}
 };
 
-soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under writers', async t => {
+soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.4.0 one by one under writers', async t => {
 	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
 	t.teardown(async () => rm(build, {recursive: true}));
-	await provideOldCommit();
-	await buildOldCommit(build);
+	await provideOldCommit(COMMIT_OF_0_4_0);
+	await buildOldCommit(build, COMMIT_OF_0_4_0);
 	await using lab = await Lab.up(3, {glusterd: true});
 	const {hosts} = lab;
 	const [h1, h2, h3] = hosts as [Host, Host, Host];
@@ -117,14 +115,19 @@ soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.3.0 one by one under
 	await underWriters(async () => {
 		await withReadChecks(t, [h1, h3], async () => upgrade(t, h1, hosts));
 
-		// The purge writes a checkpoint, and seals the segments of the old nodes.
-		const purged = await sh(h1, 'hfs_config purge leak --yes || echo "exit $?"');
-		t.regex(purged, /^Erased 1 version.*^Not reached: h2.*this version.*^exit 3$/ms);
+		t.regex(await sh(h1, 'hfs_config purge leak --yes'), /^Erased 1 version/m);
 		await assertUndo(t, h1, h2, at);
 		await assertUndo(t, h3, h1, at);
+
+		// The quorum then has a server of each version, and the old one reports no state of its replica (ADR-0100).
+		await sh(h2, 'pid=$(cat /run/hekafs/hekafsd.pid); kill $pid; tail --pid=$pid -f /dev/null');
+		await waitForReason([h1], /^server-down/m);
+		await assertUndo(t, h1, h3, at);
+		await sh(h2, 'hekafsd --daemonize');
+		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 	});
 
-	// A continuous writer of 0.3.0 keeps all mirrors from serving, so the writers pause for these checks.
+	// A continuous writer keeps the mirrors from serving its directory, so the writers pause for these checks.
 	t.deepEqual(await checkReadsAfterWrites({writer: h1, mover: h2, readers: [h3, h1]}), []);
 	await using oldWriter = new Agent(h3.namespaces.enter, ROOT);
 	for (const text of ['one', 'two']) {

@@ -6,19 +6,20 @@ import {runOrThrow} from '../lab/run-command.ts';
 
 /** Version 0.3.0. */
 const OLD_COMMIT = 'b0ae7be3d467d3c47defda42b84892c526cb1ec6';
+export const COMMIT_OF_0_4_0 = '1132caa886e3f3c382307b4d03500e90c861c3fc';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
 const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
 
-const hasOldCommit = (): boolean =>
-	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
+const hasCommit = (commit: string): boolean =>
+	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${commit}^{commit}`]).status === 0;
 
 /**
- * Fetches `OLD_COMMIT` into a shallow clone that lacks it.
+ * Fetches a commit, by default `OLD_COMMIT`, into a shallow clone that lacks it.
  * @throws Error with git's message if the remote `origin` does not provide it.
  */
-export const provideOldCommit = async (): Promise<void> => {
-	if (hasOldCommit()) return;
+export const provideOldCommit = async (commit = OLD_COMMIT): Promise<void> => {
+	if (hasCommit(commit)) return;
 	// Objects that belong to root would make later git commands of the clone's owner fail.
 	const {uid, gid} = statSync(repositoryPath);
 	const asOwner = ['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', '--reset-env'];
@@ -28,7 +29,7 @@ export const provideOldCommit = async (): Promise<void> => {
 		'fetch',
 		'--depth=1',
 		'origin',
-		OLD_COMMIT,
+		commit,
 	]);
 };
 
