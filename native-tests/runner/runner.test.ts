@@ -73,13 +73,13 @@ const traceSchedule = async (jobs: Record<string, Demand>, idleCpus = 0): Promis
 };
 
 test('starts further jobs only while the CPUs have idle time, and within the capacity', async t => {
-	const jobs = {a: {load: 0.75}, b: {load: 0.75}, c: {load: 0.75}, d: {load: 0.75}};
+	const jobs = {a: {load: 0.6}, b: {load: 0.6}, c: {load: 0.6}, d: {load: 0.6}};
 	t.deepEqual(await traceSchedule(jobs), ['a', 'ab', 'bc', 'cd']);
 	t.deepEqual(await traceSchedule(jobs, 1), ['a', 'ab', 'abc', 'bcd']);
 });
 
 test('only light jobs overtake a heavy one, and no job overtakes or runs beside one that excludes it', async t => {
-	t.deepEqual(await traceSchedule({a: {load: 1}, H: {load: 1.9}, b: {load: 0.7}, c: {load: 0.3}}), [
+	t.deepEqual(await traceSchedule({a: {load: 0.8}, H: {load: 1.6}, b: {load: 0.6}, c: {load: 0.25}}), [
 		'a',
 		'ac',
 		'H',

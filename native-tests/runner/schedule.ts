@@ -14,9 +14,9 @@ export interface Demand {
 }
 
 /** The greatest sum of the loads. More jobs would finish no sooner, and would miss hekafsd's deadlines. */
-export const CAPACITY = 2.4;
+export const CAPACITY = 2;
 /** Up to this sum, jobs start even if the CPUs are busy. Loads are only averages. */
-const CAPACITY_WHEN_BUSY = 1.8;
+const CAPACITY_WHEN_BUSY = 1.5;
 
 const SAMPLE_MS = 3000;
 
