@@ -209,7 +209,7 @@ const onOtherGluster = (job: UnscheduledJob): UnscheduledJob => ({
 const LEAST_LOADS = {local: 0.2, cluster: bySize({small: 0.55, full: 0.8}), sensitive: 1.3};
 
 /** The number of CPUs that a job uses while it computes. */
-const BUSY_LOAD = 1.6;
+const COMPUTING_LOAD = 1.6;
 
 /** Returns the number of CPUs to reserve for a job. A slower machine computes for longer, but waits no longer. */
 const estimateLoad = (
@@ -222,8 +222,8 @@ const estimateLoad = (
 	const {wall, cpu} = sumTimes(table, rows);
 	const least = LEAST_LOADS[native ?? 'local'];
 	const load = Math.max(least, cpu / wall);
-	const busyShare = Math.min(1, load / BUSY_LOAD);
-	return Math.max(least, (load * slowdown) / (1 + busyShare * (slowdown - 1)));
+	const computingShare = Math.min(1, load / COMPUTING_LOAD);
+	return Math.max(least, (load * slowdown) / (1 + computingShare * (slowdown - 1)));
 };
 
 /** Orders jobs: those that restrict the others come first, and then the long ones, which would otherwise end the run alone. */
@@ -296,8 +296,8 @@ export const listJobs = (selection: Selection): Job[] => {
 	const otherGluster = nativeJobs(isWhole ? OTHER_GLUSTER : undefined).map(onOtherGluster);
 	// One smoke test covers both, as on Debian 13. The guides and the package run with the installed GlusterFS.
 	const onDebian13 = isWhole ? otherGluster.map(onNode24) : [];
-	const unrepeated = native.filter(({name}) => hasSoakTests || !isWhole || name !== 'cluster/smoke');
-	const all = [...lint, ...unit, ...schedules, ...unrepeated, ...onDebian13];
+	const withoutSmoke = native.filter(({name}) => hasSoakTests || !isWhole || name !== 'cluster/smoke');
+	const all = [...lint, ...unit, ...schedules, ...withoutSmoke, ...onDebian13];
 	const jobs: Record<Tier, readonly UnscheduledJob[]> = {
 		quick: [
 			...lint,
