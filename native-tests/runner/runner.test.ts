@@ -14,7 +14,8 @@ import {toCheckResult} from './report.ts';
 import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {type Demand, runWithinCapacity} from './schedule.ts';
 import {isNative, listTestFiles, toName} from './test-files.ts';
-import {formatTimes, readTimes, TIMES_FILE} from './times.ts';
+import {listJobs} from './tiers.ts';
+import {calibrate, computeSlowdown, formatTimes, readTimes, TIMES_FILE} from './times.ts';
 
 const createDirectory = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-runner-'));
@@ -96,6 +97,23 @@ test('only light jobs overtake a heavy one, and no job overtakes or runs beside 
 		}),
 		['X', 'Xu', 'uS', 'uSl', 'lT', 'c'],
 	);
+});
+
+test('a cluster reserves more CPUs on a slower machine', t => {
+	const estimateLoad = (slowdown: number): number =>
+		listJobs({
+			tier: 'native',
+			files: ['native-tests/cluster/undo.test.ts'],
+			isWhole: false,
+			directory: '',
+			ability: 'cluster',
+			scratch: '',
+			table: {'cluster/undo': {wall: 100, cpu: 90}},
+			slowdown,
+		})[0]!.load;
+	t.is(estimateLoad(1), 0.9);
+	t.true(estimateLoad(3) > 0.9);
+	t.true(computeSlowdown(calibrate(), 'computation 0.001 ms') > 1);
 });
 
 test('a change selects the tests of its folder, the users of a helper, or all tests if its path is unknown', t => {
