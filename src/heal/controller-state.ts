@@ -2,7 +2,8 @@
 import pLimit from 'p-limit';
 import type {BytePath} from '../system/util/byte-path.ts';
 import {type PausePoint} from '../system/util/pause-point.ts';
-import {type RepeatSchedule} from '../system/util/repeat.ts';
+import {type CoalescingClock, type RepeatSchedule} from '../system/util/repeat.ts';
+import {TaskEvent, TaskRunner} from '../system/util/tasks.ts';
 import {HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
@@ -15,7 +16,6 @@ import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {pollUntil, withTimeout} from '../system/util/wait.ts';
 import {
 	type BrickPort,
-	type ControllerClock,
 	type GenerationMount,
 	type MountPort,
 	type OverlayControl,
@@ -35,7 +35,7 @@ const IDLE_NODES = 25;
 
 type Beneficiary = 'own users' | 'the cluster';
 
-export interface ControllerPorts extends ControllerClock {
+export interface ControllerPorts extends CoalescingClock {
 	readonly gate: Gate;
 	readonly stateStore: StateStore;
 	readonly mounts: MountPort;
@@ -73,6 +73,9 @@ const IDLE_FACTOR = 3;
 export class ControllerState {
 	readonly self: NodeUuid;
 	readonly ports: ControllerPorts;
+	readonly tasks: TaskRunner;
+	/** Emitted after the controller has changed the gate's state, generation or flags. */
+	readonly gateChanged = new TaskEvent();
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
 	state: NodeState | undefined;
@@ -148,6 +151,7 @@ export class ControllerState {
 	constructor(self: NodeUuid, ports: ControllerPorts) {
 		this.self = self;
 		this.ports = ports;
+		this.tasks = new TaskRunner(ports, text => ports.log(text));
 		this.switching = new SwitchoverTracker(ports);
 		this.state = ports.stateStore.read();
 		this.#lockCheck = ports.lockCheck?.previous;

@@ -423,6 +423,7 @@ export class Controller {
 			);
 		}
 		onDecision(this.#decision);
+		if (changed || isHeld) node.gateChanged.emit();
 		if (!this.#stopping) void this.#pollReplicas();
 	}
 

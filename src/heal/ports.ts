@@ -9,17 +9,7 @@ import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type ReplicaRequest, type ReplicaStatus, type SyncRecord} from '../membership/replica-status.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest} from '../membership/vote.ts';
-import {setCoalescedTimeout} from '../system/util/repeat.ts';
-import {type Clock, realClock} from '../system/util/wait.ts';
 import {type MetadataStore} from './metadata.ts';
-
-/** Injected so that tests can control time. */
-export interface ControllerClock extends Clock {
-	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
-	readonly afterCoalesced: Clock['after'];
-}
-
-export const systemClock: ControllerClock = {...realClock, afterCoalesced: setCoalescedTimeout};
 
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {

@@ -7,7 +7,8 @@ import {type Reason} from '../membership/reason.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type MountView} from '../membership/verdict.ts';
-import {type ControllerClock, type GenerationMount} from './ports.ts';
+import {type Clock} from '../system/util/wait.ts';
+import {type GenerationMount} from './ports.ts';
 import {readStoredSet, confirmMissingMetadata} from './metadata.ts';
 
 /**
@@ -138,7 +139,7 @@ interface BrickWatchInput {
 	readonly self: NodeUuid;
 	readonly probe: ProbeResult | undefined;
 	readonly mustKeepBrickStopped: boolean;
-	readonly ports: Pick<ControllerClock, 'now'>;
+	readonly ports: Pick<Clock, 'now'>;
 }
 /** Detects a stuck local brick, whose process runs but does not respond. */
 export class BrickWatch {

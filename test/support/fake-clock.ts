@@ -1,5 +1,5 @@
 /** A manually advanced clock and a seeded random number generator. */
-import {type ControllerClock} from '../../src/heal/ports.ts';
+import {type CoalescingClock} from '../../src/system/util/repeat.ts';
 
 interface Timer {
 	readonly atMs: number;
@@ -18,7 +18,7 @@ const flushPromises = async (): Promise<void> =>
 	});
 
 /** A clock that only moves when a test advances it. */
-export class FakeClock implements ControllerClock {
+export class FakeClock implements CoalescingClock {
 	#nowMs = 1000;
 	#sequence = 0;
 	/** A binary heap: the earliest timer is first. */

@@ -5,7 +5,7 @@
  */
 import {type SetId} from '../../membership/ids.ts';
 import {verifyMount} from '../../membership/verdict.ts';
-import {type ControllerClock} from '../ports.ts';
+import {type Clock} from '../../system/util/wait.ts';
 import {type ProbeResult} from '../probe.ts';
 
 /** How long clients may take to reconnect to the bricks of the old set. They retry every 3 s. */
@@ -28,10 +28,10 @@ interface AnnouncedChange {
 
 /** Tracks at most one announced change, which expires by itself. */
 export class SwitchoverTracker {
-	readonly #clock: Pick<ControllerClock, 'now'>;
+	readonly #clock: Pick<Clock, 'now'>;
 	#change: AnnouncedChange | undefined;
 
-	constructor(clock: Pick<ControllerClock, 'now'>) {
+	constructor(clock: Pick<Clock, 'now'>) {
 		this.#clock = clock;
 	}
 

@@ -2,6 +2,13 @@
  * Schedules periodic background work with coalesced timers and a bounded duty cycle, so that it leaves the servers
  * free for clients.
  */
+import {type Clock, realClock} from './wait.ts';
+
+/** Injected so that tests can control time. */
+export interface CoalescingClock extends Clock {
+	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
+	readonly afterCoalesced: Clock['after'];
+}
 
 export interface RepeatSchedule {
 	/** The minimum interval between runs, and the delay before the first. */
@@ -84,6 +91,8 @@ export const setCoalescedTimeout = (ms: number, action: () => void): (() => void
 		armTimer();
 	};
 };
+
+export const systemClock: CoalescingClock = {...realClock, afterCoalesced: setCoalescedTimeout};
 
 /** Returns the interval, in milliseconds, that follows a run of the given duration. */
 export const computeInterval = (
