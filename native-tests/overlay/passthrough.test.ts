@@ -125,6 +125,10 @@ PY`,
 		`echo content >$M/f; touch -d @1000 $M/f; fallocate -p -l 3 $M/f; test $(stat -c %Y $M/f) -gt 1000`,
 	],
 	[
+		'setting an extended attribute updates only the ctime',
+		`echo content >$M/f; touch -d @1000 $M/f; before=$(stat -c %z $M/f); sleep 0.02; setfattr -n user.a -v 1 $M/f; test "$(stat -c %z $M/f)" != "$before"; test $(stat -c %X:%Y $M/f) = 1000:1000`,
+	],
+	[
 		'fallocate, holes, copy_file_range',
 		`fallocate -l 65536 $M/f; test $(stat -c %s $B/f) = 65536; truncate -s 1M $M/g; echo end >>$M/g; cp --sparse=always $M/g $M/h; cmp $M/g $M/h; cp $M/g $M/i; cmp $B/g $B/i`,
 	],

@@ -275,6 +275,21 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 		return others + getXattrBytes(text, value.length) > XATTR_BUDGET_BYTES ? Errno.ENOSPC : 0;
 	};
 
+	/**
+	 * Updates the ctime, by setting the access time to its present value. setxattr(2) leaves the ctime as it was
+	 * (GLUSTER.md G36), so the mirror of a node that is down would never find the change.
+	 */
+	const updateCtime = (fd: number): 0 | Errno => {
+		if (!root.isFuse) return 0;
+		const result = statDescriptor(fd, ctx.statx);
+		if (isErrno(result)) return result;
+		const atime = {
+			sec: ctx.statx.readBigInt64LE(STATX.atimeSec),
+			nsec: ctx.statx.readUInt32LE(STATX.atimeNsec),
+		};
+		return utimensat(fd, EMPTY_PATH, atime, 'omit', AT.EMPTY_PATH);
+	};
+
 	return {
 		setxattr(_caller, nodeid, name, value, flags) {
 			if (!isSupported(name)) return EOPNOTSUPP;
@@ -289,7 +304,7 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 							fd =>
 								syncAfter(
 									fd,
-									withClusterLock(ctx, 'xattrs', generation, () => set(fd)),
+									withClusterLock(ctx, 'xattrs', generation, () => set(fd)) || updateCtime(fd),
 								),
 							true,
 						),
