@@ -9,11 +9,14 @@ const PR_SET_DUMPABLE = 4;
 const sysPrctl = bind<(option: number, value: Int64) => number>('int prctl(int option, uint64_t value)');
 
 /**
- * Has the kernel send SIGKILL to this process when its parent exits.
+ * Has the kernel send a signal to this process when the thread that started it exits. The setting survives execve(2).
  * @see prctl(2)
  */
-export const dieWithParent = (): 0 | Errno =>
-	checkedStatus(sysPrctl(PR_SET_PDEATHSIG, constants.signals.SIGKILL));
+export const setParentDeathSignal = (signal: number): 0 | Errno =>
+	checkedStatus(sysPrctl(PR_SET_PDEATHSIG, signal));
+
+/** Has the kernel send SIGKILL to this process when its parent exits. */
+export const dieWithParent = (): 0 | Errno => setParentDeathSignal(constants.signals.SIGKILL);
 
 /**
  * Lets other processes with the same user and group IDs, such as this one's children, use `/proc/PID/fd`.

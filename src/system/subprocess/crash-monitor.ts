@@ -8,7 +8,8 @@ import {hasExited, isRunning, readFileOrEmpty} from '../posix/process-status.ts'
 import {type CrashMonitorTarget} from './launch-protocol.ts';
 
 /**
- * Polling is necessary: the state holder keeps hekafsd's end of the IPC channel open, so its death raises no event.
+ * The state holder keeps hekafsd's end of the IPC channel open, so a crash does not close it. An idle launcher does not
+ * poll (launcher-sleep.ts).
  */
 const POLL_MS = 1000;
 /** Longer than the next hekafsd needs to start on a busy machine. */
@@ -124,5 +125,7 @@ export const startCrashMonitor = (
 		unlock?.();
 		unlock = undefined;
 	};
+	// The crash may be what has woken the launcher.
+	poll();
 	return stop;
 };

@@ -1,8 +1,20 @@
-/** The IPC messages between hekafsd and its launcher process. */
+/**
+ * The IPC messages between hekafsd and its launcher process. Later versions must keep them: after a package upgrade, a
+ * sleeping launcher wakes as the new version while the old hekafsd still runs.
+ */
 import {getErrorCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type ProcessIdentity} from '../posix/process-status.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
 import {type SandboxExit, type SandboxOptions} from './sandbox.ts';
+
+/** The launcher's descriptor of the IPC channel. */
+export const CHANNEL_FD = 3;
+/** The socket on which the sleeping launcher blocks. Standard input cannot serve, since execa makes it non-blocking. */
+export const WAKE_FD = 4;
+/** The launcher's name in `ps`. */
+export const LAUNCHER_NAME = 'hekafsd-run';
+/** The environment variable that preserves the `CrashMonitorTarget`, as JSON, while the launcher sleeps. */
+export const MONITOR_TARGET_VARIABLE = 'HEKAFS_MONITOR_TARGET';
 
 /** What the crash monitor needs to know (crash-monitor.ts). */
 export interface CrashMonitorTarget {
@@ -38,7 +50,9 @@ export type LaunchRequest =
 	  }
 	/** A message to a sandboxed process. */
 	| {readonly kind: 'tell'; readonly id: number; readonly message: unknown}
-	| {readonly kind: 'kill'; readonly id: number};
+	| {readonly kind: 'kill'; readonly id: number}
+	/** No request may follow until the reply `asleep`, because execve(2) would discard it. */
+	| {readonly kind: 'sleep'};
 
 interface SerializedError {
 	readonly code: HekafsErrorCode;
@@ -53,7 +67,9 @@ export type LaunchReply =
 	| {readonly kind: 'failure'; readonly id: number; readonly failure: SerializedError}
 	/** A message from a sandboxed process. */
 	| {readonly kind: 'message'; readonly id: number; readonly message: unknown}
-	| {readonly kind: 'ended'; readonly id: number; readonly end: SandboxExit};
+	| {readonly kind: 'ended'; readonly id: number; readonly end: SandboxExit}
+	/** Further requests stay in the channel until a line on WAKE_FD wakes the launcher. */
+	| {readonly kind: 'asleep'};
 
 /** Converts an error for transmission over IPC. */
 export const serializeError = (error: unknown): SerializedError => {

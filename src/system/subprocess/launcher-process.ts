@@ -1,19 +1,25 @@
 /**
  * The launcher process, which starts subprocesses for hekafsd (launcher.ts). It exits after hekafsd and its state
- * holder.
+ * holder, and sleeps as a shell while it is idle (launcher-sleep.ts).
  */
 import {writeFileSync} from 'node:fs';
 import {readFileOrEmpty} from '../posix/process-status.ts';
 import {startCrashMonitor} from './crash-monitor.ts';
 import {runAsChild} from './command.ts';
 import {spawnSandboxedChild, type SandboxedProcess} from './sandbox.ts';
-import {type LaunchReply, type LaunchRequest, serializeError} from './launch-protocol.ts';
+import {
+	type CrashMonitorTarget,
+	LAUNCHER_NAME,
+	type LaunchReply,
+	type LaunchRequest,
+	MONITOR_TARGET_VARIABLE,
+	serializeError,
+} from './launch-protocol.ts';
 
 const OOM_SCORE = '/proc/self/oom_score_adj';
 const EXEMPT = '-1000';
 
-// The name that `ps` shows.
-process.title = 'hekafsd-run';
+process.title = LAUNCHER_NAME;
 process.umask(Number(process.argv[2]));
 // Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 process.stderr.on('error', () => undefined);
@@ -61,13 +67,30 @@ const killSubprocesses = (): void => {
 	for (const each of sandboxed.values()) each.kill();
 };
 
+let monitorTarget: CrashMonitorTarget | undefined;
 let stopCrashMonitor: (() => void) | undefined;
+
+const monitor = (target: CrashMonitorTarget | undefined): void => {
+	stopCrashMonitor?.();
+	monitorTarget = target;
+	stopCrashMonitor = target && startCrashMonitor(target, killSubprocesses);
+};
+
+const sleep = async (): Promise<void> => {
+	// Import lazily, since only this needs the native bindings.
+	const {execWaitingShell} = await import('./launcher-sleep.ts');
+	// The channel is idle, so the reply is written at once.
+	reply({kind: 'asleep'});
+	execWaitingShell(monitorTarget?.hekafsd.pid ?? process.ppid, monitorTarget);
+};
 
 process.on('message', (request: LaunchRequest) => {
 	switch (request.kind) {
 		case 'guard':
-			stopCrashMonitor?.();
-			stopCrashMonitor = request.guarded && startCrashMonitor(request.guarded, killSubprocesses);
+			monitor(request.guarded);
+			break;
+		case 'sleep':
+			void sleep();
 			break;
 		case 'run':
 			run(request);
@@ -89,3 +112,9 @@ process.on('message', (request: LaunchRequest) => {
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
 // This process then exits by itself, once the state holder and all subprocesses are gone.
 process.on('disconnect', killSubprocesses);
+
+// Cast: `execWaitingShell` has written the variable.
+const savedTarget = JSON.parse(process.env[MONITOR_TARGET_VARIABLE] ?? 'null') as CrashMonitorTarget | null;
+// Subprocesses must not inherit it, least of all the next hekafsd.
+Reflect.deleteProperty(process.env, MONITOR_TARGET_VARIABLE);
+monitor(savedTarget ?? undefined);

@@ -1,12 +1,14 @@
 /**
  * Starts subprocesses through a helper process, the launcher. hekafsd has files open in the private mount. While that
  * mount is unresponsive, forking from hekafsd can hang its main thread, and `ps` with it (ADR-0086). The
- * launcher has no such files.
+ * launcher has no such files. It sleeps while it is idle (launcher-sleep.ts).
  */
 import {type ChildProcess, fork} from 'node:child_process';
+import {Socket} from 'node:net';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
+import {hasTestProfile} from '../util/timing-profile.ts';
 import {unrefClock, withTimeout} from '../util/wait.ts';
 import {ABANDON_AFTER_MS, type CommandResult, type CommandExecutor, commandTimeoutError} from './command.ts';
 import {type SandboxSpawner, type SandboxExit} from './sandbox.ts';
@@ -15,6 +17,7 @@ import {
 	type CrashMonitorTarget,
 	type LaunchReply,
 	type LaunchRequest,
+	WAKE_FD,
 } from './launch-protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
@@ -25,6 +28,8 @@ const MARGIN_MS = 10_000;
 /** How long to wait for the launcher to exit; it only has to kill its subprocesses. */
 const EXIT_TIMEOUT_MS = 500;
 const RESTART_DELAY_MS = 500;
+/** The launcher sleeps after this time without a subprocess. Waking it takes as long as starting Node.js. */
+const IDLE_MS = 8000;
 const LAUNCHER_EXITED = 'the launcher process exited';
 
 interface PendingCommand {
@@ -37,6 +42,17 @@ interface SandboxCallbacks {
 	readonly onEnd: (end: SandboxExit) => void;
 }
 
+type LauncherState =
+	| {readonly kind: 'awake' | 'asleep'}
+	/** `held` has the requests that wait for the reply `asleep`. */
+	| {readonly kind: 'falling-asleep'; readonly held: LaunchRequest[]};
+
+/** Returns undefined if the launcher could not be started. Node.js then may not even set `stdio`. */
+const getWakeSocket = (child: ChildProcess): Socket | undefined => {
+	const socket = child.pid === undefined ? undefined : child.stdio[WAKE_FD];
+	return socket instanceof Socket ? socket : undefined;
+};
+
 /** hekafsd's client for the launcher process. Restarts the launcher if it dies. */
 export class Launcher implements Disposable {
 	readonly #pending = new Map<number, PendingCommand>();
@@ -44,12 +60,19 @@ export class Launcher implements Disposable {
 	#child: ChildProcess | undefined;
 	#monitorTarget: CrashMonitorTarget | undefined;
 	#lastId = 0;
+	#state: LauncherState = {kind: 'awake'};
+	readonly #idleMs: number | undefined;
+	#idleTimer: NodeJS.Timeout | undefined;
 	/** Saved at startup, because hekafsd's umask is 0 once the overlay is mounted. */
 	// oxlint-disable-next-line typescript/no-deprecated -- there is no other way to read it, and no other thread runs yet
 	readonly #umask = process.umask();
 
-	/** Starts the launcher. Call this before mounting anything, so that it inherits no files of a mount. */
-	constructor() {
+	/**
+	 * Starts the launcher. Call this before mounting anything, so that it inherits no files of a mount.
+	 * @param idleMs See IDLE_MS. Under the test profile the launcher stays awake by default, which saves CPU time.
+	 */
+	constructor(idleMs = hasTestProfile() ? undefined : IDLE_MS) {
+		this.#idleMs = idleMs;
 		this.#start();
 	}
 
@@ -86,6 +109,7 @@ export class Launcher implements Disposable {
 			clearTimeout(timer);
 			signal?.removeEventListener('abort', cancel);
 			this.#pending.delete(id);
+			this.#restartIdleTimer();
 		}
 	};
 
@@ -129,27 +153,54 @@ export class Launcher implements Disposable {
 	[Symbol.dispose](): void {
 		this.#monitorTarget = undefined;
 		if (this.#child?.connected !== true) return;
-		this.#sender()({kind: 'guard', guarded: undefined});
+		// A sleeping launcher has no subprocesses.
+		if (this.#state.kind === 'awake') this.#sender()({kind: 'guard', guarded: undefined});
+		else this.#child.kill('SIGKILL');
 		this.#child.disconnect();
 	}
 
 	/** Returns a function that sends to the launcher. A dead launcher is restarted, although that fork may hang. */
 	#sender(): (request: LaunchRequest) => void {
 		const child = this.#child ?? this.#start();
-		return request => {
-			if (child.connected) child.send(request, () => undefined);
-		};
+		return request => this.#send(child, request);
+	}
+
+	#send(child: ChildProcess, request: LaunchRequest): void {
+		if (child !== this.#child || !child.connected) return;
+		if (this.#state.kind === 'falling-asleep') {
+			this.#state.held.push(request);
+			return;
+		}
+		child.send(request, () => undefined);
+		if (this.#state.kind === 'asleep') getWakeSocket(child)?.write('\n');
+		this.#state = request.kind === 'sleep' ? {kind: 'falling-asleep', held: []} : {kind: 'awake'};
+		this.#restartIdleTimer();
+	}
+
+	#restartIdleTimer(): void {
+		clearTimeout(this.#idleTimer);
+		if (this.#idleMs === undefined) return;
+		this.#idleTimer = setTimeout(() => {
+			const isIdle = this.#state.kind === 'awake' && this.#pending.size + this.#sandboxed.size === 0;
+			if (isIdle && this.#child !== undefined) this.#send(this.#child, {kind: 'sleep'});
+		}, this.#idleMs).unref();
 	}
 
 	#start(): ChildProcess {
 		const child = fork(PROGRAM, [String(this.#umask)], {
 			execArgv: HEAP_FLAGS,
-			stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+			stdio: ['ignore', 'inherit', 'inherit', 'ipc', 'pipe'],
 			serialization: 'advanced',
 		});
 		this.#child = child;
+		this.#state = {kind: 'awake'};
+		this.#restartIdleTimer();
+		// `handleExit` deals with a launcher that has died.
+		getWakeSocket(child)
+			?.on('error', () => undefined)
+			.unref();
 		if (this.#monitorTarget !== undefined) this.startCrashMonitor(this.#monitorTarget);
-		child.on('message', (reply: LaunchReply) => this.#handleReply(reply));
+		child.on('message', (reply: LaunchReply) => this.#handleReply(child, reply));
 		const handleExit = (): void => {
 			if (this.#child !== child) return;
 			this.#child = undefined;
@@ -168,8 +219,15 @@ export class Launcher implements Disposable {
 		return child;
 	}
 
-	#handleReply(reply: LaunchReply): void {
+	#handleReply(child: ChildProcess, reply: LaunchReply): void {
 		switch (reply.kind) {
+			case 'asleep':
+				if (child === this.#child && this.#state.kind === 'falling-asleep') {
+					const {held} = this.#state;
+					this.#state = {kind: 'asleep'};
+					for (const request of held) this.#send(child, request);
+				}
+				break;
 			case 'result':
 				this.#pending.get(reply.id)?.resolve(reply.result);
 				break;
@@ -182,6 +240,7 @@ export class Launcher implements Disposable {
 			case 'ended':
 				this.#sandboxed.get(reply.id)?.onEnd(reply.end);
 				this.#sandboxed.delete(reply.id);
+				this.#restartIdleTimer();
 		}
 	}
 }

@@ -1,6 +1,11 @@
 /** Tests that the launcher relays results and errors, and that its death blocks no caller. */
+import {mkdtempSync, readFileSync, readlinkSync, rmSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {execa} from 'execa';
+import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {Launcher} from '../../../../src/system/subprocess/launcher.ts';
 
 const T = {timeoutMs: 10_000};
@@ -92,4 +97,57 @@ test("subprocesses get hekafsd's initial umask, even after the launcher restarts
 	const module = new URL('../../../../src/system/subprocess/launcher.js', import.meta.url).href;
 	const {stdout} = await execa(process.execPath, ['--input-type=module', '-e', REPLACED, module]);
 	t.is(stdout.trim(), '0027');
+});
+
+/** Waits until the launcher is a shell and is blocked. */
+const waitUntilAsleep = async (pid: number): Promise<boolean> => {
+	const isShell = (): boolean => readlinkSync(`/proc/${pid}/exe`).endsWith('/bash');
+	const isBlocked = (): boolean => readFileSync(`/proc/${pid}/stat`, 'latin1').includes('(hekafsd-run) S ');
+	return pollUntil(() => isShell() && isBlocked() && isShell(), {intervalMs: 10, timeoutMs: 60_000});
+};
+
+test('an idle launcher sleeps as a shell, and wakes with the same PID', async t => {
+	using launcher = new Launcher(0);
+	const pid = launcher.pid!;
+	const runInLauncher = async (): Promise<boolean> =>
+		t.is((await launcher.run('sh', ['-c', 'echo $PPID'], T)).stdout, `${pid}\n`);
+	t.true(await waitUntilAsleep(pid));
+	await runInLauncher();
+	// This timer follows the idle timer, so the next request arrives while the launcher is falling asleep.
+	await delay(0);
+	await runInLauncher();
+	const sandboxed = launcher.spawnSandboxed(['sh', '-c', 'exit 7'], {env: {}});
+	t.like(await sandboxed.ended, {code: 7});
+	t.true(await waitUntilAsleep(pid));
+});
+
+const MONITORED = `
+const [system, note] = process.argv.slice(1);
+const {Launcher} = await import(system + 'subprocess/launcher.js');
+const {startStateHolder} = await import(system + 'posix/state-holder.js');
+const {identifyProcess} = await import(system + 'posix/process-status.js');
+const launcher = new Launcher(0);
+const anchor = identifyProcess(startStateHolder());
+(await import('node:fs')).writeFileSync(note, JSON.stringify({anchor}));
+const next = ['sh', '-c', 'echo restarted; kill -KILL ' + anchor.pid];
+launcher.startCrashMonitor({hekafsd: identifyProcess(process.pid), anchor, note, connection: 0, next});
+console.log(launcher.pid);
+setInterval(() => undefined, 60_000);
+`;
+
+test('a crash wakes the sleeping launcher, which starts the next hekafsd', async t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-launcher-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const args = [
+		new URL('../../../../src/system/', import.meta.url).href,
+		path.join(directory, 'anchor.json'),
+	];
+	const daemon = execa(process.execPath, ['--input-type=module', '-e', MONITORED, ...args], {reject: false});
+	const launcher = await new Promise<number>(resolve => {
+		daemon.stdout.once('data', line => resolve(Number(line)));
+	});
+	t.true(await waitUntilAsleep(launcher));
+	daemon.kill('SIGKILL');
+	// The output ends when the state holder and the launcher have exited.
+	t.regex((await daemon).stdout, /^restarted$/m);
 });
