@@ -4,8 +4,9 @@
  * cache, and JIT-compiled code in every thread.
  *
  * One sleeping worker, the standby, monitors the reader. It takes over when a request runs long, so that no request
- * waits behind a hung one.
+ * waits behind a hung one. The reader resigns by itself before a call that the filesystem knows to be slow.
  */
+import {times} from '../system/times.ts';
 import type {ControlBlock} from './control.ts';
 import {OPCODE} from './wire/abi.ts';
 
@@ -33,18 +34,11 @@ const SLOW_POLL_MS = 4;
 const SLOW_POLL_AFTER = 20;
 /** After this many polls without a request, the standby sleeps until it is woken. */
 const IDLE_POLLS = 20;
-/** The standby's longest sleep, which bounds the time until it notices the end of the session. */
-const STANDBY_SLEEP_MS = 2000;
 /**
  * The longest sleep of the remaining workers; an idle session has none. It bounds the time until one of them fills a
  * vacant standby role after a missed wake-up, or notices that the pool should shrink.
  */
 const SLEEP_MS = 250;
-/** The reader resigns before it runs an opcode whose average duration exceeds this. GlusterFS takes 0.3 to 20 ms. */
-const SLOW_REQUEST_MS = 0.15;
-/** The weight of the newest sample in the moving average of an opcode's duration. */
-const EWMA_WEIGHT = 0.25;
-const OPCODES = 64;
 /** Listings stay on the thread that read the directory. If one runs long, the standby still takes over. */
 const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS]);
 
@@ -74,8 +68,8 @@ export class ReaderElection {
 	readonly #shared: Int32Array;
 	readonly #control: ControlBlock;
 	readonly #id: number;
-	/** The moving average of request durations, by opcode. */
-	readonly #averageMs = new Float64Array(OPCODES);
+	/** Whether the current request has one of STICKY_OPCODES. */
+	#isSticky = false;
 
 	constructor(control: ControlBlock, buffer: SharedArrayBuffer, slot: number) {
 		this.#control = control;
@@ -124,8 +118,10 @@ export class ReaderElection {
 		let previous = 0;
 		let idlePolls = 0;
 		let polls = 0;
-		while (this.#control.ended === undefined) {
+		for (;;) {
+			// Read the counter first: the session may end right after the check.
 			const wakeups = Atomics.load(shared, WAKEUPS);
+			if (this.#control.ended !== undefined) return false;
 			const reader = Atomics.load(shared, READER);
 			const running = reader === 0 ? 0 : this.#control.runningToken(reader - 1);
 			const overlong = running !== 0 && running === previous;
@@ -141,10 +137,9 @@ export class ReaderElection {
 			Atomics.store(shared, ASLEEP, 1);
 			// Check again after the store: a request that began before it did not wake the standby.
 			if (this.#control.runningToken(reader - 1) === 0)
-				Atomics.wait(shared, WAKEUPS, wakeups, STANDBY_SLEEP_MS);
+				Atomics.wait(shared, WAKEUPS, wakeups, times.fallbackMs);
 			Atomics.store(shared, ASLEEP, 0);
 		}
-		return false;
 	}
 
 	/** If this worker is the reader, gives up that role and wakes the standby to take over. */
@@ -160,18 +155,14 @@ export class ReaderElection {
 		Atomics.notify(this.#shared, WAKEUPS);
 	}
 
-	/**
-	 * Hands over or alerts the standby before a request that may hang. Call it after the request is recorded as running.
-	 */
+	/** Alerts the standby before a request that may hang. Call it after the request is recorded as running. */
 	beforeRequest(opcode: number): void {
-		if (this.#averageMs[opcode & (OPCODES - 1)]! > SLOW_REQUEST_MS) this.resign();
-		else if (Atomics.load(this.#shared, ASLEEP) === 1) this.#wakeStandby();
+		this.#isSticky = STICKY_OPCODES.has(opcode);
+		if (Atomics.load(this.#shared, ASLEEP) === 1) this.#wakeStandby();
 	}
 
-	/** Adds a sample to the opcode's average duration. */
-	recordDuration(opcode: number, durationMs: number): void {
-		if (STICKY_OPCODES.has(opcode)) return;
-		const at = opcode & (OPCODES - 1);
-		this.#averageMs[at] = this.#averageMs[at]! * (1 - EWMA_WEIGHT) + durationMs * EWMA_WEIGHT;
+	/** Lets the standby take over at once, because the current request is about to wait. */
+	beforeSlowCall(): void {
+		if (!this.#isSticky) this.resign();
 	}
 }

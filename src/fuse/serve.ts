@@ -39,6 +39,15 @@ export interface WorkerProblem {
 /** Called before an error is sent to the kernel, with the request's opcode, the negative errno and the caller's uid. */
 export type ErrorListener = (opcode: number, errno: number, uid: number) => void;
 
+/** Each worker thread has its own instance of this module. */
+let thisThread: ServingThread | undefined;
+
+/**
+ * Lets another worker read the next requests. An operation calls this before a call that takes longer than waking a
+ * thread, such as one over the network. Without it, other requests wait for a few milliseconds at most.
+ */
+export const beforeSlowCall = (): void => thisThread?.beforeSlowCall();
+
 /**
  * Serves the session that started this thread, until the session ends or the worker retires. The module named in
  * `SessionOptions.workerModule` must call this.
@@ -47,7 +56,8 @@ export const serve = (ops: FilesystemOps, onError?: ErrorListener): void => {
 	const {fuse} = workerData as {readonly fuse: WorkerContext};
 	const report = (problem: string): void =>
 		parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
-	new ServingThread(fuse, ops, report, onError).run();
+	thisThread = new ServingThread(fuse, ops, report, onError);
+	thisThread.run();
 };
 
 /** The largest reply other than file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
@@ -122,6 +132,11 @@ class ServingThread {
 		}
 		if (control.ended !== undefined) wakeAllWorkers(this.#context.election);
 		control.stopServing(slot);
+	}
+
+	/** See `ReaderElection.beforeSlowCall`. */
+	beforeSlowCall(): void {
+		this.#election.beforeSlowCall();
 	}
 
 	/** Handles the message in the request buffer; never throws. Public for the tests. */
@@ -288,9 +303,7 @@ class ServingThread {
 		if (testsLock(opcode)) this.#lockWaits.awaitReleases();
 		const startMs = performance.now();
 		const result = this.#runOperation();
-		const durationMs = performance.now() - startMs;
-		this.#election.recordDuration(opcode, durationMs);
-		this.#stats.recordDuration(opcode, durationMs);
+		this.#stats.recordDuration(opcode, performance.now() - startMs);
 		const mayReply = this.#control.finishRequest(this.#context.slot);
 		if (result === WOULD_BLOCK) {
 			if (mayReply) this.#park(sinceMs);

@@ -70,6 +70,8 @@ export interface FilesystemOptions {
 	readonly isResent: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly onDisconnect: () => void;
+	/** As in `GuardOptions`. */
+	readonly beforeSlowCall?: () => void;
 	/** Directory of the mirror, if there is one. */
 	readonly mirrorDirectory: string | undefined;
 	readonly onControl: (command: ControlFileCommand) => void;
@@ -266,7 +268,7 @@ const LOSS_LOG_TIMEOUT_MS = 500;
 
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 	const {inodes, handles, held, directories, root, gate} = options.tables;
-	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, checkLinkedWrite} = options;
+	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, beforeSlowCall, checkLinkedWrite} = options;
 	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
 	const lease = new LeaseClient({
 		...options.tables,
@@ -275,7 +277,7 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		extendDeadline: options.extendDeadline,
 	});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
-	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce});
+	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, beforeSlowCall, announce});
 	const connections = new BrickConnections(options.connections, root, resolver);
 	const reopener = new HandleReopener({
 		handles,

@@ -105,6 +105,8 @@ export interface GuardOptions {
 	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
 	 */
 	readonly onDisconnect?: () => void;
+	/** Called before a request enters a GlusterFS mount, which takes 0.3 to 20 ms. */
+	readonly beforeSlowCall?: (() => void) | undefined;
 	/** Called before each attempt at a change; see `LeaseClient.announce`. */
 	readonly announce?: (generation: number) => 0 | Errno;
 }
@@ -114,6 +116,7 @@ export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
+	readonly #beforeSlowCall: (() => void) | undefined;
 	#isForXattr = false;
 	readonly #announce: (generation: number) => 0 | Errno;
 	/** As in `GuardOptions`. */
@@ -134,13 +137,23 @@ export class Guard {
 	/** As in `GuardOptions`, but false for staged changes, whose log records which ones were applied. */
 	readonly isResent: () => boolean;
 
-	constructor({gate, root, waitMs, isAnswered, isResent, onDisconnect, announce}: GuardOptions) {
+	constructor({
+		gate,
+		root,
+		waitMs,
+		isAnswered,
+		isResent,
+		onDisconnect,
+		beforeSlowCall,
+		announce,
+	}: GuardOptions) {
 		this.#gate = gate;
 		this.#root = root;
 		this.waitMs = waitMs;
 		this.isAnswered = isAnswered ?? (() => false);
 		this.isResent = () => !this.isCompleting && isResent?.() === true;
 		this.#onDisconnect = onDisconnect ?? (() => undefined);
+		this.#beforeSlowCall = beforeSlowCall;
 		this.#announce = announce ?? (() => 0);
 	}
 
@@ -190,6 +203,7 @@ export class Guard {
 		announce: (generation: number) => 0 | Errno,
 	): T | Errno {
 		if (this.memoryOnly) return this.#refusal;
+		if (this.#root.isFuse) this.#beforeSlowCall?.();
 		// The reply to the first attempt was lost with the crashed process.
 		let lost: T | Errno | undefined = this.isResent() ? EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
@@ -306,6 +320,7 @@ export class Guard {
 				continue;
 			}
 			if (mirrorSerial(generation) !== 0) return USE_MIRROR;
+			if (this.#root.isFuse) this.#beforeSlowCall?.();
 			const result = this.#mapError(generation, run(generation));
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;

@@ -1,7 +1,7 @@
 /** Entry point of each FUSE worker thread: builds the operations and serves requests until the session ends. */
 import {parentPort, workerData} from 'node:worker_threads';
 import {ControlBlock} from '../fuse/control.ts';
-import {serve, type WorkerContext} from '../fuse/serve.ts';
+import {beforeSlowCall, serve, type WorkerContext} from '../fuse/serve.ts';
 import {type InodeFate} from '../store/history/find-inode.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
@@ -51,6 +51,7 @@ serve(
 		isAnswered: () => control.hasReply(fuse.slot),
 		extendDeadline: () => control.extendDeadline(fuse.slot),
 		isResent: () => control.isResent(fuse.slot),
+		beforeSlowCall,
 		mirrorDirectory: user.mirrorDirectory,
 		onValidation: user.validation
 			? (message: ValidationMessage) => parentPort?.postMessage(message)

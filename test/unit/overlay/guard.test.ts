@@ -551,3 +551,19 @@ test('attempts a mutation only once it is announced, and refuses it with EROFS i
 	t.is(guard.mutate(run, idempotent), Errno.EROFS);
 	t.deepEqual([steps, gate.inFlight], [[], 0]);
 });
+
+test('announces a slow call only for a request that enters a GlusterFS mount', t => {
+	const {gate, root, set, attach} = setUp();
+	let slowCalls = 0;
+	const guard = new Guard({gate, root, waitMs: 30, beforeSlowCall: () => slowCalls++});
+	const readAndMutate = (): readonly number[] => [guard.read(() => slowCalls), guard.mutate(() => slowCalls)];
+	attach(1);
+	set('open', 1);
+	t.deepEqual(readAndMutate(), [0, 0]);
+	root.attach(2, Buffer.alloc(STATX_SIZE), true);
+	set('open', 2);
+	t.deepEqual(readAndMutate(), [1, 2]);
+	guard.memoryOnly = true;
+	readAndMutate();
+	t.is(slowCalls, 2);
+});
