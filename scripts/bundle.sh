@@ -31,11 +31,11 @@ rm -rf $out
 bundle_entries '[name]' "${plain[@]}"
 # The crash takeover tells builds apart by the digests in these names (src/daemon/takeover.ts).
 bundle_entries '[name].[hash].bundle' "${cached[@]}"
-# A single character beyond Latin-1 makes V8 store the whole file with two bytes per character, in every thread. Strip
+# A single character beyond ASCII makes Node.js 24 store the whole file with two bytes per character, in every thread. Strip
 # them from comments. A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
 sed -i -E '1{/^#!/d}; /^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' $out/*.js
 chmod -x $out/*.js
-if grep -nP '[^\x00-\xFF]' $out/*.js; then
+if grep -nP '[^\x00-\x7F]' $out/*.js; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1
 fi

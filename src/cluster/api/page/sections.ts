@@ -207,7 +207,7 @@ const renderChanges = ({report, changes}: PageState): Html => {
 };
 
 const renderTitle = ({report}: PageState): Html =>
-	markup`${report.node.hostname}: ${HEALTH[displayedHealth(report)].text} · HekaFS`;
+	markup`${report.node.hostname}: ${HEALTH[displayedHealth(report)].text} \u00B7 HekaFS`;
 
 const RENDERERS = {
 	title: renderTitle,
