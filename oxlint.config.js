@@ -241,7 +241,7 @@ export default {
 			'The codec turns bytes into values and back, and needs nothing for it.',
 		),
 		{
-			files: ['src/daemon/daemon.ts', 'src/cli/hfs-config.ts', '{test,native-tests,bench}/**'],
+			files: ['src/daemon/daemon.ts', 'src/cli/run-program.ts', '{test,native-tests,bench}/**'],
 			rules: {'no-restricted-properties': 'off'},
 		},
 	],

@@ -8,7 +8,7 @@ out=dist/bin.new
 
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique. The large ones get a code cache.
-cached=(daemon/hekafsd cli/hfs-config overlay/serving-thread overlay/generations/root-thread)
+cached=(daemon/hekafsd cli/hfs-config cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
 plain=(
 	cli/doctor/try-xattr
 	system/subprocess/launcher-process overlay/plugins/runner-process overlay/inotify/replay-process repair/scrub/scrub-process repair/seed/seed-process
@@ -54,6 +54,7 @@ cat >$out/hfs-config.js <<'END'
 #!/usr/bin/env node
 // Applies if the event loop drains before the command has ended, as Node does for an unsettled top-level await.
 process.exitCode = 13;
+if (process.argv[2] === 'status') return require('./hfs-status.js');
 END
 chmod +x $out/{hekafsd,hfs-config}.js
 for file in "$out"/*.bundle.js; do

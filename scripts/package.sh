@@ -63,7 +63,7 @@ gather_app() {
 write_code_caches() {
 	rm "$app"/dist/bin/*.cache
 	[ "$architecture" = "$(dpkg --print-architecture)" ] || return 0
-	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/{hekafsd,hfs-config}.*.bundle.js
+	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/{hekafsd,hfs-config,hfs-status}.*.bundle.js
 }
 
 # Writes the changelog and the copyright file that dpkg requires.
