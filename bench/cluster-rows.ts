@@ -1,5 +1,6 @@
 /** The rows of the benchmark, grouped by the setup that they share. */
 import {readFileSync} from 'node:fs';
+import {setTimeout as delay} from 'node:timers/promises';
 import {
 	BURSTS,
 	type Measurement,
@@ -14,12 +15,16 @@ import {
 import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {type Contender, listPids, type Setup, waitUntilWritable} from './contenders.ts';
 import {createChangedFilesRow, createNewFilesRow} from './deploy-rows.ts';
-import {readCpuMs} from './process-stats.ts';
+import {readAnonymousMib, readCpuMs, readRssMib} from './process-stats.ts';
 
 const LIGHT_READS = 4;
 const PERIODIC_WRITES = 3;
 const BURST_WRITES = 15;
 const STATUS_INTERVAL_S = 5;
+/** hekafsd returns unused memory every two minutes (src/daemon/daemon.ts). */
+const TRIM_INTERVAL_MS = 120_000;
+const STATUS_RUNS = 5;
+const MISSED_FILES = 50;
 /** How long a build gets to return to its mirror. 0.3.0 does not while a server is down. */
 const MIRROR_WAIT_MS = 15_000;
 
@@ -61,21 +66,78 @@ const sumCpuMs = (contender: Contender): number =>
 		}
 	}, 0);
 
-const createLightRow = (name: string, files: number): ClusterRow => ({
+/**
+ * Prints the messages that the self-heal daemon has sent to each brick, and the pings among them. It has no mount, and
+ * so no `.meta`; the counts are in its statedump.
+ */
+const DUMP_MESSAGES = `[ -e /run/hekafs/shd.pid ] || exit 0
+pid=$(cat /run/hekafs/shd.pid); rm -f /run/gluster/*.$pid.dump.*; kill -USR1 $pid || exit
+until grep -qs DUMP-END-TIME /run/gluster/*.$pid.dump.*; do sleep 0.02; done
+grep -h msgs_sent= /run/gluster/*.$pid.dump.*`;
+
+/** Returns the number of requests that the self-heal daemons have sent since their start. */
+const countSelfHealRequests = async ({hosts}: Store): Promise<number> => {
+	const dumps = await Promise.all(hosts.map(async host => host.shell(DUMP_MESSAGES)));
+	return [...dumps.join('').matchAll(/^(ping_)?msgs_sent=(\d+)$/gm)].reduce(
+		(sum, [, ping, count]) => sum + (ping === undefined ? 1 : -1) * Number(count),
+		0,
+	);
+};
+
+/** Returns the mean memory of the first host's daemon, which varies while its launcher wakes and sleeps. */
+const sampleMemory = async ({findDaemon}: Contender, seconds: number): Promise<Figures['values']> => {
+	const sum = findDaemon?.();
+	let [rssMib, anonymousMib] = [0, 0];
+	for (let i = 0; sum !== undefined && i < seconds; i++) {
+		rssMib += sum(readRssMib) / seconds;
+		anonymousMib += sum(readAnonymousMib) / seconds;
+		await delay(1000);
+	}
+	return {'MiB of one daemon': sum && rssMib, 'anonymous MiB': sum && anonymousMib};
+};
+
+const createLightRow = (name: string, files: number, when = ''): ClusterRow => ({
 	name,
-	title: `${files.toLocaleString('en')} files, one \`cat\` every 2 s`,
+	title: `${files.toLocaleString('en')} files, one \`cat\` every 2 s${when}`,
 	isConsumption: true,
 	async sample(store, contender) {
+		const isGluster = store.takeRequests !== undefined;
+		const healRequests = isGluster ? await countSelfHealRequests(store) : 0;
 		const cpuMs = sumCpuMs(contender);
-		const run = await readLightly(store, LIGHT_READS);
-		const values = {
-			'requests/s': divideRequests(run, run.seconds),
-			'CPU ms/s': (sumCpuMs(contender) - cpuMs) / run.seconds,
-			'MiB of one daemon': contender.readMib?.(),
+		const [run, memory] = await Promise.all([
+			readLightly(store, LIGHT_READS),
+			sampleMemory(contender, 2 * LIGHT_READS),
+		]);
+		const usedMs = sumCpuMs(contender) - cpuMs;
+		const requests = run.requests && run.requests.total + (await countSelfHealRequests(store)) - healRequests;
+		return {
+			values: {'requests/s': requests && requests / run.seconds, 'CPU ms/s': usedMs / run.seconds, ...memory},
+			run,
 		};
-		return {values, run};
 	},
 });
+
+/** The shell's `times` prints its own user and system time, and then those of its children (sh(1)). */
+const STATUS_ROW: ClusterRow = {
+	name: 'status',
+	title: '`hfs_config status`',
+	async sample({hosts}, {hfsConfig}) {
+		if (hfsConfig === undefined) return {values: {'CPU ms': undefined}};
+		const script = `for _ in $(seq ${STATUS_RUNS}); do "$@" status | grep -q Health || exit; done; times`;
+		const times = [...(await hosts[0]!.shell(script, hfsConfig)).matchAll(/(\d+)m([\d.]+)s/g)].slice(2);
+		const seconds = times.reduce((sum, [, minutes, rest]) => sum + 60 * Number(minutes) + Number(rest), 0);
+		return {values: {'CPU ms': (1000 * seconds) / STATUS_RUNS}};
+	},
+};
+
+const REJOIN_ROW: ClusterRow = {
+	name: 'rejoin',
+	title: `from the start of a server that missed ${MISSED_FILES} files and links until all are healthy`,
+	async sample({hosts, target}, {rejoin}, round) {
+		const script = `cd "$1"/work && for i in $(seq ${MISSED_FILES / 2}); do echo $i >file-$2-$i && ln -s file-$2-$i link-$2-$i || exit; done`;
+		return {values: {ms: await rejoin?.(async () => hosts[0]!.shell(script, [target, String(round)]))}};
+	},
+};
 
 /** The seventh field counts the written sectors of 512 bytes (Linux, Documentation/block/stat.rst). */
 const readWrittenKib = async (host: Host): Promise<number> => {
@@ -140,6 +202,12 @@ export const listRowGroups = (
 			title: `${name} in a burst`,
 			sample: async store => toFigures(await writeInBurst(store, name, BURST_WRITES)),
 		})),
+		STATUS_ROW,
+		{
+			...createLightRow('used', files, ', two minutes after use'),
+			prepare: async () => delay(TRIM_INTERVAL_MS),
+		},
+		REJOIN_ROW,
 		{
 			name: 'down',
 			title: `${grep}, with writers and a server down`,

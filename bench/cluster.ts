@@ -6,7 +6,7 @@ import {parseArgs} from 'node:util';
 import {VERSION} from '../src/system/version.ts';
 import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
 import {formatRequestKinds} from '../native-tests/support/clients/workloads.ts';
-import {buildOldCommit, provideOldCommit} from '../native-tests/support/daemon/old-build.ts';
+import {buildOldCommit, COMMIT_OF_0_4_0, provideOldCommit} from '../native-tests/support/daemon/old-build.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {type Lab} from '../native-tests/support/lab/lab.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
@@ -61,7 +61,7 @@ const USAGE = `Usage: npm run bench -- [OPTION]…
   --only ROW,…      of ${rowNames.join(',')}
   --skip ROW,…      omit these rows
   --columns NAME,…  of this,baseline,bare,etcd
-  --baseline BUILD  a commit or a built clone (default: version 0.3.0)
+  --baseline BUILD  a commit or a built clone (default: version 0.4.0)
   --rounds N        default: 5
   --files N         default: 500
   --many-files N    for light-many and restart (default: 20000)
@@ -94,15 +94,15 @@ const provideBaseline = async (): Promise<string> => {
 		existsSync(join(path, 'dist/bin/hekafsd.js')),
 	);
 	if (built !== undefined) return resolve(built);
-	if (options.baseline === undefined) await provideOldCommit();
-	await buildOldCommit(scratch, options.baseline);
+	if (options.baseline === undefined) await provideOldCommit(COMMIT_OF_0_4_0);
+	await buildOldCommit(scratch, options.baseline ?? COMMIT_OF_0_4_0);
 	return scratch;
 };
 
 const COLUMNS: Readonly<Record<string, {readonly title: string; readonly start: StartContender}>> = {
 	this: {title: `HekaFS ${VERSION}`, start: async (...args) => startHekafs(repositoryPath, ...args)},
 	baseline: {
-		title: options.baseline ?? '0.3.0',
+		title: options.baseline ?? '0.4.0',
 		start: async (...args) => startHekafs(await provideBaseline(), ...args),
 	},
 	bare: {title: 'bare mount', start: startBareMount},

@@ -20,7 +20,7 @@ import {Lab} from '../native-tests/support/lab/lab.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
 import {DEFAULT_TIMING} from '../native-tests/support/size.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
-import {listHostProcesses, readRssMib, sumWithLauncher} from './process-stats.ts';
+import {listHostProcesses, sumWithLauncher} from './process-stats.ts';
 
 const SERVERS = 3;
 const SCAN_LIMIT_MS = 3_600_000;
@@ -45,8 +45,10 @@ export interface Contender {
 	readonly waitForMirror?: (deadlineMs: number) => Promise<void>;
 	/** Restarts the first host's daemon, and returns the milliseconds from its start to a read from local data. */
 	readonly restart?: () => Promise<number>;
-	/** Returns the resident memory of the first host's daemon. */
-	readonly readMib?: () => number;
+	/** Stops the last server, runs an action, and returns the milliseconds from its start until all are healthy. */
+	readonly rejoin?: (whileDown: () => Promise<unknown>) => Promise<number>;
+	/** Returns a function that sums a metric over the processes of the first host's daemon. */
+	readonly findDaemon?: () => (metric: (pid: number) => number) => number;
 }
 
 /** Starts a contender. The caller must dispose of what it adds to `labs`, also after a failure. */
@@ -134,7 +136,29 @@ export const startHekafs = async (build: string, setup: Setup, labs: Lab[]): Pro
 				await waitForMirrorRead(first, 0);
 			});
 		},
-		readMib: () => sumWithLauncher(listHostProcesses(first), readRssMib),
+		async rejoin(whileDown) {
+			const last = cluster.host(SERVERS);
+			const waitUntilHealthy = async (): Promise<void> => {
+				// A node can lose its health again while another one is awaited.
+				const isHealthy = async (host: Host): Promise<boolean> =>
+					(await host.exec(['test', '-e', `${ROOT}/.hekafs/healthy`])).exitCode === 0;
+				do for (const host of lab.hosts) await waitForSentinel(host, 'healthy', true);
+				while ((await Promise.all(lab.hosts.map(isHealthy))).includes(false));
+			};
+			await waitUntilHealthy();
+			await stopHekafsd(cluster.daemon(last));
+			await waitForSentinel(first, 'healthy', false);
+			await waitUntilWritable({hosts: lab.hosts.filter(host => host !== last), target: ROOT});
+			await whileDown();
+			return time(async () => {
+				await cluster.start(last);
+				await waitUntilHealthy();
+			});
+		},
+		findDaemon() {
+			const processes = listHostProcesses(first);
+			return metric => sumWithLauncher(processes, metric);
+		},
 	};
 };
 
@@ -193,7 +217,7 @@ export const startEtcd: StartContender = async ({files, hasOwnDisks = false}, la
 				await waitFor(async () => readOneFile(store), {what: 'etcd serves reads'});
 			});
 		},
-		readMib: () => readRssMib(first.outsidePid),
+		findDaemon: () => metric => metric(first.outsidePid),
 	};
 };
 

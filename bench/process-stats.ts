@@ -3,15 +3,22 @@ import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {type Host} from '../native-tests/support/lab/lab-host.ts';
 
-/**
- * Returns a process's resident memory in MiB (`VmRSS`).
- * @throws Error if the process has exited.
- */
-export const readRssMib = (pid: number): number => {
-	const match = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'));
-	if (match === null) throw new Error(`process ${pid} has no VmRSS`);
+const readStatusMib = (pid: number, field: string): number => {
+	const match = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(
+		readFileSync(`/proc/${pid}/status`, 'latin1'),
+	);
+	if (match === null) throw new Error(`process ${pid} has no ${field}`);
 	return Number(match[1]) / 1024;
 };
+
+/**
+ * Returns a process's resident memory in MiB.
+ * @throws Error if the process has exited.
+ */
+export const readRssMib = (pid: number): number => readStatusMib(pid, 'VmRSS');
+
+/** Like `readRssMib`, without the pages of files, which the kernel can drop. */
+export const readAnonymousMib = (pid: number): number => readStatusMib(pid, 'RssAnon');
 
 /** USER_HZ of Linux. */
 const TICKS_PER_S = 100;
@@ -31,7 +38,8 @@ export const readCpuMs = (pid: number): number => {
 /** Maps a command-line pattern to the program's name in the tables. */
 const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
 	[/hekafsd\.js/, 'hekafsd'],
-	[/^hekafsd-run/, 'helper'],
+	// A waking launcher has yet to set its title.
+	[/^hekafsd-run|launcher-process\.js/, 'helper'],
 	[/--process-name brick/, 'brick'],
 	[/--process-name fuse/, 'private mount'],
 ];

@@ -10,7 +10,7 @@ const PROGRAM = fileURLToPath(new URL('../../bench/run.js', import.meta.url));
 soakTest([...LAB, 'gluster', 'rsync'], 'the benchmark compares this build with a bare mount', async t => {
 	const selection = bySize({
 		small: ['--columns=this,bare', '--only=quiet,create'],
-		full: ['--columns=this,baseline,bare'],
+		full: ['--columns=this,baseline,bare', '--skip=used'],
 	});
 	const args = [
 		...selection,

@@ -1,0 +1,13 @@
+#!/bin/bash
+# bench.sh [ARGUMENT]...: builds this clone, and runs the benchmark on the Node.js that the package ships (npm run bench).
+set -eu
+root=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)
+. "$root/scripts/install.sh"
+
+provide_node
+build >&2 || fail "the build failed" "The compiler's messages are above." 1
+install_node_24 >&2
+PATH=${node_24%/*}:$PATH
+# The package has the same code caches (package.sh).
+node "$root/dist/bin/code-cache.cjs" "$root"/dist/bin/{hekafsd,hfs-config,hfs-status}.*.bundle.js
+exec node "$root/dist/bench/run.js" "$@"
