@@ -9,5 +9,6 @@ build >&2 || fail "the build failed" "The compiler's messages are above." 1
 install_node_24 >&2
 PATH=${node_24%/*}:$PATH
 # The package has the same code caches (package.sh).
-node "$root/dist/bin/code-cache.cjs" "$root"/dist/bin/{hekafsd,hfs-config,hfs-status}.*.bundle.js
+rm -f "$root"/dist/bin/*."$(node --version)"-*.cache
+node "$root/dist/bin/code-cache.cjs" "$root"/dist/bin/hfs-{config,status}.*.bundle.js
 exec node "$root/dist/bench/run.js" "$@"

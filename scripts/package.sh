@@ -59,11 +59,11 @@ gather_app() {
 }
 
 # Replaces the build's code caches with those of the package's Node.js. A cross build cannot run that, and has none.
-# The threads' caches are of no use with the V8 flags that ship.
+# The threads' caches are of no use with the V8 flags that ship, and hekafsd's would cost 6 MiB for as long as it runs.
 write_code_caches() {
 	rm "$app"/dist/bin/*.cache
 	[ "$architecture" = "$(dpkg --print-architecture)" ] || return 0
-	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/{hekafsd,hfs-config,hfs-status}.*.bundle.js
+	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/hfs-{config,status}.*.bundle.js
 }
 
 # Writes the changelog and the copyright file that dpkg requires.
