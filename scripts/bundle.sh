@@ -8,7 +8,7 @@ out=dist/bin.new
 
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique. The large ones get a code cache.
-cached=(daemon/hekafsd cli/hfs-config overlay/serving-thread overlay/generations/root-thread)
+cached=(daemon/hekafsd cli/hfs-config cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
 plain=(
 	cli/doctor/try-xattr
 	system/subprocess/launcher-process overlay/plugins/runner-process overlay/inotify/replay-process repair/scrub/scrub-process repair/seed/seed-process
@@ -31,11 +31,11 @@ rm -rf $out
 bundle_entries '[name]' "${plain[@]}"
 # The crash takeover tells builds apart by the digests in these names (src/daemon/takeover.ts).
 bundle_entries '[name].[hash].bundle' "${cached[@]}"
-# A single character beyond Latin-1 makes V8 store the whole file with two bytes per character, in every thread. Strip
+# A single character beyond ASCII makes Node.js 24 store the whole file with two bytes per character, in every thread. Strip
 # them from comments. A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
 sed -i -E '1{/^#!/d}; /^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' $out/*.js
 chmod -x $out/*.js
-if grep -nP '[^\x00-\xFF]' $out/*.js; then
+if grep -nP '[^\x00-\x7F]' $out/*.js; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1
 fi
@@ -54,6 +54,7 @@ cat >$out/hfs-config.js <<'END'
 #!/usr/bin/env node
 // Applies if the event loop drains before the command has ended, as Node does for an unsettled top-level await.
 process.exitCode = 13;
+if (process.argv[2] === 'status') return require('./hfs-status.js');
 END
 chmod +x $out/{hekafsd,hfs-config}.js
 for file in "$out"/*.bundle.js; do
