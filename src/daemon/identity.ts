@@ -16,14 +16,15 @@ import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatServers} from '../membership/reasons.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {run} from '../system/subprocess/command.ts';
-import {repeat, type RepeatSchedule} from '../system/util/repeat.ts';
+import {type TaskRunner} from '../system/util/tasks.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {type AddressFamily, readAddressFamily} from '../gluster/address-family.ts';
 
 /** Makes glusterd generate its UUID, if it has none yet. */
 const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];
 const UUID_TIMEOUT_MS = 5000;
-const POLL_SCHEDULE: RepeatSchedule = {intervalMs: 3000};
+/** On a member, a check is one system call, and shares its wake-up with the control loop. */
+const POLL_MS = 3000;
 
 type IdentitySources = Pick<DaemonConfig, 'backend' | 'glusterdDir' | 'state'>;
 
@@ -70,39 +71,29 @@ export const determineNodeUuid = async (
 export const determineFamily = ({backend, listen}: DaemonConfig): AddressFamily =>
 	backend.kind === 'gluster' ? readAddressFamily(listen.host) : 'inet';
 
-/** Polls for a reason to restart with another UUID or address family. */
-export class UuidWatcher {
-	/** Resolves when `hfs_config reset-identity` has run, or when glusterd's UUID or family differs and this node may follow it. */
-	readonly changed: Promise<'renamed'>;
-	readonly #stopPolling: () => void;
-
-	/**
-	 * @param isBound Whether the node must retain its UUID. It is then in use, and only the admin may restart it.
-	 * @param hasNewFamily Whether glusterd.vol has changed, typically between the installation and the join.
-	 */
-	constructor(
-		config: IdentitySources,
-		self: NodeUuid,
-		isBound: () => boolean,
-		hasNewFamily = (): boolean => false,
-	) {
-		let notify: (reason: 'renamed') => void;
-		this.changed = new Promise(resolve => (notify = resolve));
-		const poll = async (): Promise<void> => {
-			if (isIdentityResetRequested(config.state)) notify('renamed');
+/**
+ * Starts a task that polls for a reason to restart with another UUID or address family.
+ * @param isBound Whether the node must retain its UUID. It is then in use, and only the admin may restart it.
+ * @param hasNewFamily Whether glusterd.vol has changed, typically between the installation and the join.
+ * @returns Resolves when `hfs_config reset-identity` has run, or when glusterd's UUID or family differs and this node may
+ *   follow it.
+ */
+export const watchIdentity = async (
+	tasks: TaskRunner,
+	config: IdentitySources,
+	self: NodeUuid,
+	isBound: () => boolean,
+	hasNewFamily = (): boolean => false,
+): Promise<'renamed'> =>
+	new Promise(resolve => {
+		tasks.run("check this node's identity", {atLeastEveryMs: POLL_MS}, async () => {
+			if (isIdentityResetRequested(config.state)) resolve('renamed');
 			if (isBound()) return;
-			if (hasNewFamily()) notify('renamed');
+			if (hasNewFamily()) resolve('renamed');
 			const uuid = await getGlusterdUuid(config).catch(() => undefined);
-			if (uuid !== undefined && uuid !== self && !isBound()) notify('renamed');
-		};
-		this.#stopPolling = repeat(POLL_SCHEDULE, poll);
-	}
-
-	/** Stops polling. */
-	stop(): void {
-		this.#stopPolling();
-	}
-}
+			if (uuid !== undefined && uuid !== self && !isBound()) resolve('renamed');
+		});
+	});
 
 /** Returns the address that another member reports for this node, if any. */
 const findAddressAtPeers = (self: NodeUuid, {answers}: PeerObservation): string | undefined => {

@@ -1,6 +1,5 @@
 /** Starts the daemon's components in order, suspends them for a handover, and stops them in reverse. */
 import path from 'node:path';
-import {setTimeout as sleep} from 'node:timers/promises';
 import createDebug from 'debug';
 import {describeError, HekafsError} from '../system/errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
@@ -23,8 +22,8 @@ import {identifyProcess, isRunning} from '../system/posix/process-status.ts';
 import {Components} from './compose.ts';
 import {DaemonListener} from './listener.ts';
 import {type DaemonConfig} from './settings/config.ts';
-import {pollUntil} from '../system/util/wait.ts';
-import {determineFamily, determineNodeUuid, UuidWatcher} from './identity.ts';
+import {pollUntil, realClock, sleep} from '../system/util/wait.ts';
+import {determineFamily, determineNodeUuid, watchIdentity} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createStderrLogger} from './log-line.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
@@ -90,7 +89,7 @@ const claimDirectories = async (
 	const mountPidFile = handover && path.join(config.run, `${generationName(handover.generation)}.pid`);
 	const keep = [...serverPidFiles(config), ...(mountPidFile === undefined ? [] : [mountPidFile])];
 	const keepMount = handover && generationDirectory(config.run, handover.generation);
-	debug('process %d, up for %d ms', process.pid, Math.round(performance.now()));
+	debug('process %d, up for %d ms', process.pid, Math.round(realClock.now()));
 	debug('cleaned up after a killed daemon: %o', await cleanStale(config.run, {keep, keepMount}));
 	// After a handover, the identity watcher restarts the daemon, which unmounts first.
 	if (handover === undefined && isIdentityResetRequested(config.state)) {
@@ -126,7 +125,7 @@ const waitForPreviousReplay = async (overlay: Overlay, pid: number | undefined):
 	const previous = pid === undefined ? undefined : identifyProcess(pid);
 	if (previous === undefined || !isRunning(previous)) return;
 	const unregister = overlay.registerReplayProcess(previous.pid);
-	while (isRunning(previous)) await sleep(PREVIOUS_REPLAY_POLL_MS);
+	while (isRunning(previous)) await sleep(realClock, PREVIOUS_REPLAY_POLL_MS);
 	unregister();
 };
 
@@ -222,17 +221,12 @@ const suspend = async (
 	};
 };
 
-const stop = async (
-	{config, components, overlay, listener}: MountedDaemon,
-	identity: UuidWatcher,
-): Promise<void> => {
+const stop = async ({config, components, overlay, listener}: MountedDaemon): Promise<void> => {
 	const {node, loop, gluster, discovery, store, repair, cluster, inotifyReplay} = components;
 	await stopComponents(log, {
-		'the UUID watcher': () => identity.stop(),
 		'the transactions': () => store.transactions.stop(),
 		'the hooks': () => cluster.plugins.stopHooks(),
 		'inotify replay': () => inotifyReplay.stop(),
-		'status reporting': () => cluster.reporter.stop(),
 		discovery: () => discovery.stop(),
 		'the keyring': () => cluster.trust.stop(),
 		...Object.fromEntries(
@@ -247,6 +241,8 @@ const stop = async (
 		'the journal': () => store.journal.stop(),
 		'the history': () => store.history.stop(),
 		'the announcement': () => store.leases?.stop(),
+		// Not earlier, because the overlay needs some jobs until it is unmounted. A job may hang in the mount, so nothing waits.
+		'the remaining tasks': () => void node.tasks.stop(),
 		'the private mount': () => node.current?.end(),
 		'the self-heal daemon': () => gluster.stopSelfHeal(),
 		'the brick': () => gluster.stop(),
@@ -278,6 +274,7 @@ export const startDaemon = async (
 	const lockCheck = openLockCheckStore(config.run, handover !== undefined);
 	const components = new Components({settings: config, self, stateStore, keys, reloader, lockCheck, log});
 	const {gluster, node, store, cluster} = components;
+	stack.add(() => void node.tasks.stop());
 	stack.add(() => store.counter.undo());
 	await components.repair.scrubber.state.load();
 
@@ -314,15 +311,16 @@ export const startDaemon = async (
 	store.transactions.start();
 	cluster.reporter.start();
 	stack.release();
-	const identity = new UuidWatcher(
+	const renamed = watchIdentity(
+		node.tasks,
 		config,
 		self,
 		() => node.state?.brick != null || findBoundUuid(node.state, keys) !== undefined,
 		() => determineFamily(config) !== gluster.family,
 	);
 	return {
-		closed: Promise.race([overlay.closed, identity.changed]),
+		closed: Promise.race([overlay.closed, renamed]),
 		suspend: async save => suspend(daemon, save),
-		stop: async () => stop(daemon, identity),
+		stop: async () => stop(daemon),
 	};
 };

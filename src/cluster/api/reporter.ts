@@ -10,7 +10,6 @@ import {renderSentinels} from '../../membership/report-text.ts';
 import {type Member, type StatusReport} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
 import {type Overlay} from '../../overlay/overlay.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {VERSION} from '../../system/version.ts';
 import {
 	Metrics,
@@ -103,9 +102,9 @@ export const buildStatusReport = ({
 };
 
 /** Refresh interval of `.hekafs/metrics`, which costs more than all other sentinel files together. */
-const METRICS_SCHEDULE: RepeatSchedule = {intervalMs: 10_000};
+const METRICS_REFRESH_MS = 10_000;
 /** Refresh interval of the other sentinel files while the decision does not change. */
-const SENTINEL_SCHEDULE: RepeatSchedule = {intervalMs: 2000};
+const SENTINEL_REFRESH_MS = 2000;
 const NO_REQUESTS: OverlayRequestStats = {
 	workers: 0,
 	inFlight: 0,
@@ -134,7 +133,6 @@ export class Reporter {
 	#cachedMetrics: Promise<string> = Promise.resolve('');
 	#cachedAtMs = -Infinity;
 	#decision: ControllerDecision | undefined;
-	#stopTimers: ReadonlyArray<() => void> = [];
 
 	/**
 	 * @param overlay Returns undefined until the overlay is mounted.
@@ -161,7 +159,7 @@ export class Reporter {
 	 * Returns the Prometheus text. It is cached for a second, so that frequent scrapes cannot keep this process busy.
 	 */
 	async metrics(): Promise<string> {
-		const nowMs = performance.now();
+		const nowMs = this.#source.node.ports.now();
 		if (nowMs - this.#cachedAtMs >= METRICS_CACHE_MS) {
 			this.#cachedAtMs = nowMs;
 			this.#cachedMetrics = this.#metricsRenderer.render(this.#snapshot());
@@ -175,16 +173,10 @@ export class Reporter {
 			this.#metrics = await this.metrics();
 		};
 		const {node} = this.#source;
-		this.#stopTimers = [
-			repeat(node.scaleSchedule(METRICS_SCHEDULE), refreshMetrics),
-			repeat(node.scaleSchedule(SENTINEL_SCHEDULE), () => this.publish()),
-		];
+		const every = (ms: number) => ({atLeastEveryMs: () => node.scaleInterval(ms)});
+		node.tasks.run('refresh the metrics file', every(METRICS_REFRESH_MS), refreshMetrics);
+		node.tasks.run('refresh the sentinel files', every(SENTINEL_REFRESH_MS), () => this.publish());
 		void refreshMetrics().then(() => this.publish());
-	}
-
-	/** Stops the periodic refresh. */
-	stop(): void {
-		for (const stopTimer of this.#stopTimers) stopTimer();
 	}
 
 	/** Publishes the decision if it has changed. Called after each tick of the control loop. */

@@ -3,7 +3,9 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {determineNodeUuid, UuidWatcher} from '../../../src/daemon/identity.ts';
+import {determineNodeUuid, watchIdentity} from '../../../src/daemon/identity.ts';
+import {TaskRunner} from '../../../src/system/util/tasks.ts';
+import {FakeClock} from '../../support/fake-clock.ts';
 import {NodeStateStore} from '../../../src/heal/node-state-store.ts';
 import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
 import {requestIdentityReset} from '../../../src/cluster/identity/reset-identity.ts';
@@ -55,13 +57,16 @@ test('the owner of a brick retains its UUID when glusterd has another', async t 
 test("a node restarts for glusterd's new UUID only if it is not bound, and for a reset in any case", async t => {
 	const [sources, resetSources] = [createSources(t, 2), createSources(t, 1)];
 	requestIdentityReset(resetSources.state);
-	const same = new UuidWatcher(sources, uuidOf(2), () => false);
-	const bound = new UuidWatcher(sources, uuidOf(1), () => true);
-	const other = new UuidWatcher(sources, uuidOf(1), () => false);
-	const reset = new UuidWatcher(resetSources, uuidOf(1), () => true);
-	let notifications = 0;
-	for (const watch of [same, bound]) void watch.changed.then(() => notifications++);
-	t.deepEqual(await Promise.all([other.changed, reset.changed]), ['renamed', 'renamed']);
-	t.is(notifications, 0);
-	for (const watch of [same, bound, other, reset]) watch.stop();
+	const clock = new FakeClock();
+	const tasks = new TaskRunner(clock, text => t.fail(text));
+	const watches = {
+		same: watchIdentity(tasks, sources, uuidOf(2), () => false),
+		bound: watchIdentity(tasks, sources, uuidOf(1), () => true),
+		other: watchIdentity(tasks, sources, uuidOf(1), () => false),
+		reset: watchIdentity(tasks, resetSources, uuidOf(1), () => true),
+	};
+	const renamed: string[] = [];
+	for (const [name, watch] of Object.entries(watches)) void watch.then(() => renamed.push(name));
+	await clock.advance(10_000);
+	t.deepEqual(renamed, ['other', 'reset']);
 });
