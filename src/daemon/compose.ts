@@ -228,6 +228,7 @@ export class Components {
 		return new DiscoveryLoop({
 			self,
 			credentials: keys,
+			now: systemClock.now,
 			notJoined: () => (backend === 'gluster' ? notJoinedReason({node: this.node, keys}) : undefined),
 			glusterd: backend === 'gluster',
 			glusterdProblem: () => this.#machine.checkGlusterd(),

@@ -159,7 +159,7 @@ const startCluster = async (
 	// Without a mount, the first decision has to wait for discovery.
 	if (node.current !== undefined) await waitForFirstDecision(node);
 	overlay.resume();
-	discovery.start(async peers => components.onDiscovery(peers));
+	discovery.start(node.tasks, async peers => components.onDiscovery(peers));
 	for (const task of Object.values(repair.tasks)) task.start();
 	if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 };

@@ -31,12 +31,14 @@ import {type Server} from '../membership/server-set.ts';
 import {HekafsError} from '../system/errors.ts';
 import {ConnectionPool} from '../membership/keys/connection-pool.ts';
 import {type Credentials} from '../membership/keys/key-store.ts';
-import {setCoalescedTimeout} from '../system/util/repeat.ts';
+import {type Task, type TaskRunner} from '../system/util/tasks.ts';
+import {type Clock} from '../system/util/wait.ts';
 import {PeerNameStore, withRecordedName, collectNames, type PeerNames} from './peer-names.ts';
 
 export interface DiscoveryLoopOptions {
 	readonly self: NodeUuid;
 	readonly credentials: Credentials;
+	readonly now: Clock['now'];
 	/** Why this node may not use its filesystem; undefined if it may. */
 	readonly notJoined: () => Reason | undefined;
 	/** False for a local backend, which has no cluster. */
@@ -113,10 +115,9 @@ export class DiscoveryLoop {
 	/** Sampled at the start of the last round: a node that has just joined must poll its peers before it acts. */
 	#notJoined: Reason | undefined;
 	#onRound: (peers: readonly Member[] | null) => Promise<void> = async () => Promise.resolve();
-	/** Cancels the next round. */
-	#cancelTimer: () => void = () => undefined;
-	/** Starts a round at once; undefined while a round is running or due soon. */
-	#startRound: (() => void) | undefined;
+	#task: Task | undefined;
+	/** Whether the loop is waiting for its next round at the rate of the steady state. */
+	#isSlowed = false;
 	#peerStatus:
 		| {readonly atMs: number; readonly changedMs: number | undefined; readonly output: Promise<Output>}
 		| undefined;
@@ -132,11 +133,13 @@ export class DiscoveryLoop {
 	 * @param onRound Called after each round with glusterd's peers, or with null if glusterd did not respond. Must not
 	 *   reject. The next round waits for it.
 	 */
-	start(onRound: (peers: readonly Member[] | null) => Promise<void>): void {
+	start(tasks: TaskRunner, onRound: (peers: readonly Member[] | null) => Promise<void>): void {
 		if (!this.#options.glusterd) return;
 		this.#onRound = onRound;
-		const round = async (): Promise<void> => {
-			this.#startRound = undefined;
+		const atLeastEveryMs = (): number =>
+			this.#isSlowed ? this.#options.scaleInterval(this.#isSteady ? STEADY_POLL_MS : POLL_MS) : POLL_MS;
+		this.#task = tasks.run('poll the other nodes', {atLeastEveryMs}, async () => {
+			this.#isSlowed = false;
 			const {members} = await this.#poll({
 				selectTargets: others => this.#selectTargets(others),
 				isPeriodic: true,
@@ -144,27 +147,19 @@ export class DiscoveryLoop {
 			});
 			if (this.#abort.signal.aborted) return;
 			await onRound(members);
-			if (this.#isStopped) return;
-			const maySlow = this.#maySlow;
-			this.#cancelTimer = setCoalescedTimeout(
-				maySlow ? this.#options.scaleInterval(this.#isSteady ? STEADY_POLL_MS : POLL_MS) : POLL_MS,
-				() => void round(),
-			);
-			if (maySlow) this.#startRound = () => void round();
-		};
-		void round();
+			this.#isSlowed = this.#maySlow;
+		});
+		this.#task.wake();
 	}
 
 	/** Starts the next round early if the steady state has ended or glusterd's peers have changed. */
 	pollIfNeeded(): void {
-		if (this.#startRound === undefined || (this.#maySlow && !this.#havePeersChanged)) return;
-		this.#cancelTimer();
-		this.#startRound();
+		if (this.#isSlowed && (!this.#maySlow || this.#havePeersChanged)) this.#task?.wake();
 	}
 
 	/** Lists the last successful poll of each peer. */
 	listContacts(): readonly PeerContact[] {
-		const nowMs = performance.now();
+		const nowMs = this.#options.now();
 		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
 	}
 
@@ -195,8 +190,7 @@ export class DiscoveryLoop {
 
 	/** Stops polling and aborts the requests in flight. */
 	stop(): void {
-		this.#cancelTimer();
-		this.#startRound = undefined;
+		void this.#task?.stop();
 		this.#abort.abort();
 	}
 
@@ -353,10 +347,6 @@ export class DiscoveryLoop {
 		return hadNotJoined && this.#hasJoined(node);
 	}
 
-	get #isStopped(): boolean {
-		return this.#abort.signal.aborted;
-	}
-
 	get #isSteady(): boolean {
 		return !this.#hasConflict && this.#options.steady();
 	}
@@ -457,7 +447,7 @@ export class DiscoveryLoop {
 		for (const [uuid, answer] of answers) {
 			if (keyringBefore.findValidKeys(uuid).length === 0) this.#answersBeforeJoin.add(answer);
 			if (answer.kind === 'report')
-				this.#lastContacts.set(uuid, {version: answer.report.version, atMs: performance.now()});
+				this.#lastContacts.set(uuid, {version: answer.report.version, atMs: this.#options.now()});
 		}
 		if (answers.size === others.length) this.#roundsSinceFullPoll = 0;
 		this.#answers = new Map(
@@ -491,7 +481,7 @@ export class DiscoveryLoop {
 
 	/** Runs `gluster peer status` or returns its cached output. Failures are not cached. */
 	async #runPeerStatus(options: Parameters<typeof run>[2]): Promise<Output> {
-		const now = performance.now();
+		const now = this.#options.now();
 		const changedMs = await readPeersMtime(this.#options.glusterdDirectory);
 		const cached = this.#peerStatus;
 		const isKnown = changedMs !== undefined;
