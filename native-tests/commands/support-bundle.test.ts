@@ -121,6 +121,7 @@ nativeTest(
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/logs/hekafsd.log'), /gate open: healthy[^]*refused ‹path›/);
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/volfiles.txt'), /protocol\/client/);
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/status.json'), /"mountpoint": "\/etc\/hekafs"/);
+		t.regex(await h1.readFile('/srv/one.tar.gz.d/tasks.json'), /"poll the other nodes",\s+"runs": [1-9]/);
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/CONTENTS.txt'), /^Excluded:$/m);
 
 		const again = await h1.hfs(['support-bundle', '/srv/one.tar.gz'], {timeoutMs: 240_000});

@@ -98,6 +98,7 @@ export const recordingControl = (
 				summary: 'One server is not mounted.',
 				steps: [{name: 'mount', text: 'mount epoch 2', why: 'the record names epoch 2'}],
 			}),
+		tasks: () => [],
 		volfile: async () => Promise.resolve('volume afr\nend-volume\n'),
 	};
 };

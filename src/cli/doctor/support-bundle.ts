@@ -4,6 +4,7 @@
  */
 import {join} from 'node:path';
 import {maskJson, maskLine, maskLog, maskPlugins, maskSecrets, type MaskOptions} from './mask.ts';
+import {queryControl} from '../../cluster/api/control-client.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport, withoutFileNames} from '../../membership/report.ts';
@@ -12,6 +13,7 @@ import {VERSION} from '../../system/version.ts';
 import {readFileHead} from './attempt.ts';
 import {summarizeError} from '../../system/errors.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
+import {type TaskReport} from '../../system/util/tasks.ts';
 
 /** Only this much of the end of each log is included. */
 const LOG_BYTES = 256 * 1024;
@@ -59,6 +61,8 @@ export interface BundleSource {
 	readonly state: NodeState | null;
 	/** The number of the private mount in use; 0 for none. */
 	readonly generation: number;
+	/** The control socket of hekafsd. */
+	readonly socketPath: string;
 }
 
 /** Produces one bundle entry. `text` may reject, or resolve to undefined if there is no data. */
@@ -141,6 +145,13 @@ const describeMounts = async (): Promise<string> => {
 			return `${before.split(' ').slice(2, 6).join(' ')} ${type} ${isKnownType ? (after.split(' ')[1] ?? '') : ''}`.trim();
 		})
 		.join('\n');
+};
+
+/** Lists the background jobs of hekafsd. The text of an error is omitted, because it may name files. */
+const describeTasks = async ({socketPath}: BundleSource): Promise<string> => {
+	// The cast is safe: only root can serve the control socket.
+	const tasks = JSON.parse(await queryControl('/v1/tasks', {socketPath})) as readonly TaskReport[];
+	return toJsonText(tasks.map(({error, ...task}) => ({...task, isFailing: error !== null})));
 };
 
 /** Reads the set record and the markers from the local brick or, without one, through the private mount. */
@@ -254,6 +265,7 @@ export const collectBundle = async (
 							}),
 				),
 		},
+		{name: 'tasks.json', text: async () => (status === null ? undefined : describeTasks(source))},
 		{name: 'settings.txt', text: async () => redact(await describeSettings())},
 		{name: 'versions.txt', text: async () => describeVersions(config.state)},
 		{name: 'mounts.txt', text: async () => redact(await describeMounts())},

@@ -73,6 +73,7 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 						config,
 						state: observed.state.kind === 'seen' ? observed.state.value : null,
 						generation: report?.gate.generation ?? 0,
+						socketPath: context.socketPath(),
 					},
 					json,
 					report,

@@ -32,6 +32,7 @@ import {type PurgeRequest, Purger} from '../../repair/purge/purge.ts';
 import {O} from '../../system/posix/files.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
+import {type TaskReport} from '../../system/util/tasks.ts';
 import {isOnBtrfs} from '../../gluster/brick-directory.ts';
 import {type Plugins} from '../daemon-plugins.ts';
 import {errnoName} from '../../system/posix/errno.ts';
@@ -427,6 +428,10 @@ export class DaemonControl implements Service<'control'> {
 		const count =
 			steps.length === 0 ? 'nothing to do' : steps.length === 1 ? 'one step' : `${steps.length} steps`;
 		return {summary: `${health}; ${count}`, steps};
+	}
+
+	tasks(): readonly TaskReport[] {
+		return [...this.#options.node.tasks.tasks].map(({report}) => report);
 	}
 
 	volfile(): string {
