@@ -12,7 +12,8 @@ import {EMPTY_KEYRING, computeFingerprint} from '../../membership/keyring.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {type Member} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
-import {sleep} from '../../system/util/wait.ts';
+import {times} from '../../system/times.ts';
+import {type Task} from '../../system/util/tasks.ts';
 import {type AdmissionBatches, admit, createAdmissionBatches, createToken} from './admit.ts';
 import {auditLines} from './audit.ts';
 import {
@@ -47,15 +48,38 @@ export interface TrustOptions extends TrustContext {
 /** Implements the membership commands and the related peer requests, and enforces revocations in the background. */
 export class TrustService implements Service<'trust'> {
 	readonly #options: TrustOptions;
-	/** The background jobs that are running, and whether each has to run once more. */
-	readonly #jobs = new Map<string, boolean>();
+	readonly #tasks: Record<
+		'store' | 'revoke' | 'disconnectRevoked' | 'reportBlocked' | 'disconnectFrozen',
+		Task
+	>;
 	readonly #admissions: AdmissionBatches;
 	#isChangingKey = false;
-	#isStopped = false;
+	/** glusterd's peers in the last round of discovery; null if it did not answer. */
+	#peers: readonly Member[] | null = null;
 
 	constructor(options: TrustOptions) {
 		this.#options = options;
 		this.#admissions = createAdmissionBatches(options);
+		const {node, keys, run, suspension} = options;
+		const onDemand = {atLeastEveryMs: Infinity};
+		// These jobs send requests to other nodes, so their runs begin at least BLOCKED_MS apart.
+		const throttled = {...onDemand, pauseMs: (durationMs: number) => Math.max(0, BLOCKED_MS - durationMs)};
+		const fallback = {atLeastEveryMs: options.backend === 'gluster' ? times.fallbackMs : Infinity};
+		this.#tasks = {
+			store: node.tasks.run('store the keyring', onDemand, async () => keys.flush()),
+			revoke: node.tasks.run('revoke detached nodes', onDemand, async () => {
+				if (this.#peers !== null && suspension() === undefined) await revokeDetached(options, this.#peers);
+			}),
+			disconnectRevoked: node.tasks.run('disconnect revoked nodes', fallback, async () =>
+				disconnectRevoked(options, run),
+			),
+			reportBlocked: node.tasks.run('report a blocked call', throttled, async () =>
+				sendToServers(options, '/v1/peer/blocked', {}),
+			),
+			disconnectFrozen: node.tasks.run('disconnect frozen nodes', throttled, async () =>
+				disconnectFrozen(options, run),
+			),
+		};
 	}
 
 	/** Recovers from an interrupted rotation or revocation. To be called before the control loop starts. */
@@ -68,31 +92,27 @@ export class TrustService implements Service<'trust'> {
 				);
 			for (const {operation, name} of auditLines(before, after))
 				node.ports.log(`keyring: "${operation} ${name}" no longer applies; check \`hfs_config members\``);
-			this.#disconnect();
+			this.#tasks.disconnectRevoked.wake();
 		});
-		this.#inBackground('recover the keyring', async () => {
-			// A removed node whose state file was moved away starts over.
-			if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty)
-				await keys.commit(() => EMPTY_KEYRING);
-			if (await revokeUnusedKeys(this.#options)) await distributeKeyring(this.#options);
-		});
-		this.#disconnect();
+		this.#recoverKeyring().catch((error: unknown) =>
+			node.ports.log(`cannot recover the keyring: ${describeErrorInline(error)}`),
+		);
+		this.#tasks.disconnectRevoked.wake();
 	}
 
 	/** Prevents further background jobs. Does not wait for running ones. */
 	stop(): void {
-		this.#isStopped = true;
+		for (const task of Object.values(this.#tasks)) void task.stop();
 	}
 
 	/**
-	 * Retries pending work and revokes detached nodes. To be called after each round of discovery.
+	 * Stores the keyring if necessary, and revokes detached nodes. To be called after each round of discovery.
 	 * @param peers Null while glusterd does not answer.
 	 */
 	handleDiscovery(peers: readonly Member[] | null): void {
-		this.#inBackground('store the keyring', async () => this.#options.keys.flush());
-		this.#disconnect();
-		if (peers !== null && this.#options.suspension() === undefined)
-			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#options, peers));
+		this.#peers = peers;
+		this.#tasks.store.wake();
+		this.#tasks.revoke.wake();
 	}
 
 	/** Issues a join token and sends it to the client as a line of JSON. See `createToken`. */
@@ -190,20 +210,12 @@ export class TrustService implements Service<'trust'> {
 		// Calls wait for a change of the server set, which drops all locks anyway.
 		if (runningMs < BLOCKED_MS || node.switching.inProgress) return;
 		this.blocked();
-		this.#inBackground('report a blocked call', async () => {
-			await Promise.all([
-				sendToServers(this.#options, '/v1/peer/blocked', {}),
-				sleep(node.ports, BLOCKED_MS),
-			]);
-		});
+		this.#tasks.reportBlocked.wake();
 	}
 
-	/** Starts `disconnectFrozen`. Each run sends a request to every member, so runs are at least BLOCKED_MS apart. */
+	/** Starts `disconnectFrozen`. */
 	blocked(): object {
-		const {node, run} = this.#options;
-		this.#inBackground('disconnect frozen nodes', async () => {
-			await Promise.all([disconnectFrozen(this.#options, run), sleep(node.ports, BLOCKED_MS)]);
-		});
+		this.#tasks.disconnectFrozen.wake();
 		return {};
 	}
 
@@ -213,26 +225,12 @@ export class TrustService implements Service<'trust'> {
 		return {};
 	}
 
-	#disconnect(): void {
-		this.#inBackground('disconnect revoked nodes', async () =>
-			disconnectRevoked(this.#options, this.#options.run),
-		);
-	}
-
-	/** Runs a job unless it is running; in that case it runs once more afterwards. */
-	#inBackground(name: string, job: () => Promise<void>): void {
-		const isRunning = this.#jobs.has(name);
-		this.#jobs.set(name, true);
-		if (isRunning) return;
-		void (async () => {
-			while (this.#jobs.get(name) === true && !this.#isStopped) {
-				this.#jobs.set(name, false);
-				await job().catch((error: unknown) =>
-					this.#options.node.ports.log(`could not ${name}: ${describeErrorInline(error)}`),
-				);
-			}
-			this.#jobs.delete(name);
-		})();
+	async #recoverKeyring(): Promise<void> {
+		const {node, keys} = this.#options;
+		// A removed node whose state file was moved away starts over.
+		if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty)
+			await keys.commit(() => EMPTY_KEYRING);
+		if (await revokeUnusedKeys(this.#options)) await distributeKeyring(this.#options);
 	}
 
 	/** A rotation revokes all other keys of this node, which would include the new key of a concurrent rotation or join. */
