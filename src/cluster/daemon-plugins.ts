@@ -29,7 +29,9 @@ import {type ValidationRequest, type Validation} from '../overlay/validation/val
 import {type Overlay} from '../overlay/overlay.ts';
 import {type Errno, errnoName} from '../system/posix/errno.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
-import {computeInterval, repeat, type RepeatSchedule} from '../system/util/repeat.ts';
+import {times} from '../system/times.ts';
+import {limitDutyCycle, type Task} from '../system/util/tasks.ts';
+import {type Clock} from '../system/util/wait.ts';
 import {ReplacementDetector, scanTree} from '../overlay/plugins/hook-scan.ts';
 import {HookTreeReader} from '../overlay/plugins/hook-tree.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
@@ -43,10 +45,25 @@ import {
 	Validators,
 } from '../overlay/plugins/validators.ts';
 
-/** Interval of the hook loop. Scans that the journal triggers take at most a twentieth of the time. */
-const HOOK_LOOP_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+/** Interval of the hook loop while a scan or a hook is about to be due. */
+const HOOK_TICK_MS = 100;
+/** The interval at other times. No event reports that the mirror has failed. */
+const HOOK_IDLE_MS = 1000;
 /** Interval of the periodic scan. It runs only while no mirror reports the changes that are in no journal. */
-const TREE_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 50, maxIntervalMs: 30_000};
+const TREE_SCAN_MS = 2000;
+
+/** Returns a function that calls `action` after `delayMs`, once for all calls in that time. */
+const mergeCalls = (clock: Clock, delayMs: number, action: () => void): (() => void) => {
+	let isPending = false;
+	return () => {
+		if (isPending) return;
+		isPending = true;
+		clock.after(delayMs, () => {
+			isPending = false;
+			action();
+		});
+	};
+};
 
 interface DaemonHooksOptions {
 	/** Path of the plugin folder. */
@@ -75,7 +92,9 @@ class DaemonHooks {
 	#linked: ReadonlySet<BytePath> = new Set();
 	/** Whether a validator applies to a path. */
 	isValidated: (path: string) => boolean = () => false;
-	#stopTimer: (() => void) | undefined;
+	/** The hook loop, which exists only while there are hooks. */
+	#task: Task | undefined;
+	#wake = (): void => undefined;
 	#matches: (path: string) => boolean = () => false;
 	/** Whether a journal record has arrived that may affect a hook. */
 	#needsScan = false;
@@ -93,7 +112,11 @@ class DaemonHooks {
 			directory: join(plugins, HOOKS_FOLDER),
 			stateStore,
 			root,
-			changed,
+			changed: () => {
+				changed();
+				// After a run, the next one may be due.
+				this.#wake();
+			},
 			log,
 		});
 	}
@@ -114,22 +137,22 @@ class DaemonHooks {
 	 * @returns Whether the plugin report has changed.
 	 */
 	async reload(): Promise<boolean> {
-		const changed = await this.#hooks.reload(performance.now());
+		const changed = await this.#hooks.reload(this.#options.node.ports.now());
 		if (!changed || this.#isStopped) return false;
 		this.#matches = compileGlobs(this.#hooks.patterns);
-		this.#needsScan = true;
 		if (this.all.length === 0) this.#stopLoop();
-		else this.#stopTimer ??= repeat(HOOK_LOOP_SCHEDULE, async () => this.#tick());
+		else this.#task ??= this.#startLoop();
+		this.#requestScan();
 		return true;
 	}
 
 	/** Schedules a scan if a record, from any node, may affect a hook. */
 	onRecords(records: readonly JournalRecord[]): void {
 		for (const {operation, inodes} of records)
-			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#needsScan = true;
-		if (this.all.length > 0 && this.commits.addRecords(records)) this.#needsScan = true;
+			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#requestScan();
+		if (this.all.length > 0 && this.commits.addRecords(records)) this.#requestScan();
 		if (this.all.length === 0 || this.#needsScan) return;
-		this.#needsScan = records.some(
+		const isAffected = records.some(
 			({errno, operation, path, to}) =>
 				errno === 0 &&
 				(path === null ||
@@ -137,11 +160,12 @@ class DaemonHooks {
 					this.#matchesAnyHook(path) ||
 					(to !== null && this.#matchesAnyHook(to))),
 		);
+		if (isAffected) this.#requestScan();
 	}
 
 	/** Schedules a scan if a change that the mirror has found may affect a hook. */
 	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
-		if (this.all.length > 0) this.#needsScan ||= isSubtree || this.#matchesAnyHook(pathToBytes(path));
+		if (this.all.length > 0 && (isSubtree || this.#matchesAnyHook(pathToBytes(path)))) this.#requestScan();
 	}
 
 	/** Stops all hooks permanently. */
@@ -150,9 +174,29 @@ class DaemonHooks {
 		this.#stopLoop();
 	}
 
+	#requestScan(): void {
+		this.#needsScan = true;
+		this.#wake();
+	}
+
+	#startLoop(): Task {
+		const {node} = this.#options;
+		// A coalesced timer can fire half its delay late.
+		const isDueSoon = (): boolean =>
+			this.#isMountVerified(node.current) && this.#isScanDue(node.ports.now() + 1.5 * HOOK_IDLE_MS);
+		const schedule = {
+			on: [node.gateChanged],
+			atLeastEveryMs: () => (isDueSoon() ? HOOK_TICK_MS : HOOK_IDLE_MS),
+			pauseMs: (durationMs: number) => Math.max(HOOK_TICK_MS, limitDutyCycle(1 / 20, 5000)(durationMs)),
+		};
+		const task = node.tasks.run('scan the files of the hooks', schedule, async () => this.#tick());
+		this.#wake = mergeCalls(node.ports, HOOK_TICK_MS / 2, task.wake);
+		return task;
+	}
+
 	#stopLoop(): void {
-		this.#stopTimer?.();
-		this.#stopTimer = undefined;
+		void this.#task?.stop();
+		this.#task = undefined;
 		this.#hooks.stop();
 	}
 
@@ -189,7 +233,7 @@ class DaemonHooks {
 		const {node, log, mountpoint, barriers} = this.#options;
 		const mount = node.current;
 		const backing = mount?.backingFor('plugins');
-		const nowMs = performance.now();
+		const nowMs = node.ports.now();
 		const isDue = this.#isScanDue(nowMs);
 		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
@@ -209,13 +253,13 @@ class DaemonHooks {
 			];
 			const isPartial = (await barriers.isBarred(reached)) || revision !== this.commits.revision;
 			// Discard the scan if it overlaps with a transaction, or the mount was abandoned in the meantime.
-			if (!isPartial && this.#isMountVerified(mount) && this.#stopTimer !== undefined) {
+			if (!isPartial && this.#isMountVerified(mount) && this.#task !== undefined) {
 				// A change of a new link's target was ignored during the scan.
 				if ([...linked].some(path => !this.#linked.has(path))) this.#needsScan = true;
 				this.#linked = linked;
-				const replaced = this.#replacements.update(files, this.isValidated, performance.now());
+				const replaced = this.#replacements.update(files, this.isValidated, node.ports.now());
 				this.commits.recordScan(this.all, files);
-				this.#hooks.recordScan(stamps, performance.now(), replaced);
+				this.#hooks.recordScan(stamps, node.ports.now(), replaced);
 			} else this.#needsScan = true;
 			this.#setProblem(
 				overflow &&
@@ -229,13 +273,14 @@ class DaemonHooks {
 			this.#setProblem(problem);
 			this.#needsScan = true;
 		}
-		const endMs = performance.now();
-		this.#nextScanMs = endMs + computeInterval(TREE_SCAN_SCHEDULE, endMs - nowMs);
+		const endMs = node.ports.now();
+		this.#nextScanMs =
+			endMs + Math.max(TREE_SCAN_MS, limitDutyCycle(1 / 50, times.fallbackMs)(endMs - nowMs));
 	}
 }
 
 /** Polling interval of the plugin folder on a node that is not idle. */
-const FOLDER_POLL_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+const FOLDER_POLL_MS = 1000;
 
 export interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
@@ -258,7 +303,7 @@ export class Plugins implements Validation {
 	readonly #rejections = new RecentRejections();
 	/** Rejected content of open handles, by handle. Separate from the recent rejections, which drop old entries. */
 	readonly #pendingWrites = new Map<number, RejectedWrite>();
-	#stopTimer: (() => void) | undefined;
+	#task: Task | undefined;
 	/** Patterns inherited from the previous hekafsd, used until the validators are loaded. */
 	#inheritedPatterns: readonly string[] = [];
 	#loaded: Promise<void> = Promise.resolve();
@@ -306,9 +351,12 @@ export class Plugins implements Validation {
 		this.#publishPatterns();
 		// `load` has already scanned the validators.
 		void this.#hooks.reload();
-		this.#stopTimer = repeat(this.#options.node.scaleSchedule(FOLDER_POLL_SCHEDULE), async () =>
-			this.#reload(),
-		);
+		const {node} = this.#options;
+		const schedule = {
+			atLeastEveryMs: () => node.scaleInterval(FOLDER_POLL_MS),
+			pauseMs: limitDutyCycle(1 / 20, 5000),
+		};
+		this.#task = node.tasks.run('reload the plugins', schedule, async () => this.#reload());
 	}
 
 	/**
@@ -316,7 +364,7 @@ export class Plugins implements Validation {
 	 * then.
 	 */
 	stopHooks(): void {
-		this.#stopTimer?.();
+		void this.#task?.stop();
 		this.#hooks.stop();
 	}
 
