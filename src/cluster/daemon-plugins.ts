@@ -1,6 +1,6 @@
 /**
  * Connects validators and hooks to the daemon: the overlay requests validation, the journal reports changes, and the
- * plugin folder is polled.
+ * plugin folder is watched.
  */
 import {readFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
@@ -32,6 +32,7 @@ import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {times} from '../system/times.ts';
 import {limitDutyCycle, type Task} from '../system/util/tasks.ts';
 import {type Clock} from '../system/util/wait.ts';
+import {FolderWatcher} from '../overlay/plugins/folder-watcher.ts';
 import {ReplacementDetector, scanTree} from '../overlay/plugins/hook-scan.ts';
 import {HookTreeReader} from '../overlay/plugins/hook-tree.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
@@ -279,8 +280,10 @@ class DaemonHooks {
 	}
 }
 
-/** Polling interval of the plugin folder on a node that is not idle. */
+/** Polling interval of a plugin folder that cannot be watched, on a node that is not idle. */
 const FOLDER_POLL_MS = 1000;
+/** The time from a change of the folder to its scan. A program that installs a plugin has usually finished by then. */
+const FOLDER_SETTLE_MS = FOLDER_POLL_MS / 2;
 
 export interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorTimeoutMs: number;
@@ -304,6 +307,7 @@ export class Plugins implements Validation {
 	/** Rejected content of open handles, by handle. Separate from the recent rejections, which drop old entries. */
 	readonly #pendingWrites = new Map<number, RejectedWrite>();
 	#task: Task | undefined;
+	#watcher: FolderWatcher | undefined;
 	/** Patterns inherited from the previous hekafsd, used until the validators are loaded. */
 	#inheritedPatterns: readonly string[] = [];
 	#loaded: Promise<void> = Promise.resolve();
@@ -343,7 +347,7 @@ export class Plugins implements Validation {
 	}
 
 	/**
-	 * Starts the hooks and the polling of the plugin folder. Call it after the overlay is mounted and `load` has
+	 * Starts the hooks and watches the plugin folder. Call it after the overlay is mounted and `load` has
 	 * finished.
 	 */
 	start(): void {
@@ -351,12 +355,20 @@ export class Plugins implements Validation {
 		this.#publishPatterns();
 		// `load` has already scanned the validators.
 		void this.#hooks.reload();
-		const {node} = this.#options;
+		const {node, plugins} = this.#options;
+		const onChange = mergeCalls(node.ports, FOLDER_SETTLE_MS, () => this.#task?.wake());
+		const watcher = (this.#watcher = new FolderWatcher(plugins, onChange));
+		let mustPoll = true;
 		const schedule = {
-			atLeastEveryMs: () => node.scaleInterval(FOLDER_POLL_MS),
-			pauseMs: limitDutyCycle(1 / 20, 5000),
+			atLeastEveryMs: () => (mustPoll ? node.scaleInterval(FOLDER_POLL_MS) : times.fallbackMs),
+			pauseMs: (durationMs: number) => Math.max(FOLDER_SETTLE_MS, limitDutyCycle(1 / 20, 5000)(durationMs)),
 		};
-		this.#task = node.tasks.run('reload the plugins', schedule, async () => this.#reload());
+		this.#task = node.tasks.run('reload the plugins', schedule, async () => {
+			const isWatched = await watcher.renew();
+			await this.#reload();
+			// A validator that failed to load is retried even if its file stays the same.
+			mustPoll = !isWatched || this.#validators.problems.length > 0;
+		});
 	}
 
 	/**
@@ -365,6 +377,7 @@ export class Plugins implements Validation {
 	 */
 	stopHooks(): void {
 		void this.#task?.stop();
+		this.#watcher?.close();
 		this.#hooks.stop();
 	}
 
