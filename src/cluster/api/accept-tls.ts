@@ -3,6 +3,7 @@ import {type Server} from 'node:http';
 import {type Socket} from 'node:net';
 import {TLSSocket} from 'node:tls';
 import {type Credentials} from '../../membership/keys/key-store.ts';
+import {realClock} from '../../system/util/wait.ts';
 
 /** The first byte of a TLS connection is the content type `handshake` (RFC 8446, section 5.1). No HTTP method starts with it. */
 const TLS_HANDSHAKE = 22;
@@ -10,25 +11,27 @@ const TLS_HANDSHAKE = 22;
 /**
  * Takes over the server's `connection` event. Any client certificate passes the handshake; the request handler checks
  * it against the keyring.
- * @param firstByteMs How long a client may wait before it sends its first byte.
+ * @param timeoutMs How long a client may take for its first byte, and then for the headers of its first request.
  * @param closing When aborted, connections that have sent nothing yet are closed.
  * @returns A function that maps the socket of a request to the underlying TCP socket.
  */
 export const acceptTls = (
 	server: Server,
 	credentials: Pick<Credentials, 'key'>,
-	firstByteMs: number,
+	timeoutMs: number,
 	closing: AbortSignal,
 ): ((socket: Socket) => Socket) => {
 	const [serveHttp] = server.listeners('connection') as [(this: Server, socket: Socket) => void];
 	const tcpSockets = new WeakMap<Socket, Socket>();
 	const awaitingFirstByte = new Set<Socket>();
 	closing.addEventListener('abort', () => awaitingFirstByte.forEach(socket => socket.destroy()));
+	const cancelHeadersTimer = new WeakMap<Socket, () => void>();
+	server.on('request', ({socket}) => cancelHeadersTimer.get(socket)?.());
 	server.off('connection', serveHttp);
 	server.on('connection', socket => {
-		const timer = setTimeout(() => socket.destroy(), firstByteMs);
+		const cancelTimer = realClock.after(timeoutMs, () => socket.destroy());
 		const stopWaiting = (): void => {
-			clearTimeout(timer);
+			cancelTimer();
 			awaitingFirstByte.delete(socket);
 		};
 		awaitingFirstByte.add(socket);
@@ -47,6 +50,8 @@ export const acceptTls = (
 					? new TLSSocket(socket, {...options, rejectUnauthorized: false})
 					: socket;
 			if (stream !== socket) tcpSockets.set(stream, socket);
+			const cancel = realClock.after(timeoutMs, () => stream.destroy());
+			cancelHeadersTimer.set(stream.once('close', cancel), cancel);
 			serveHttp.call(server, stream);
 		});
 	});

@@ -21,6 +21,7 @@ import {closeOnRevocation} from '../../membership/keys/connection-pool.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {describeListener} from '../../system/posix/tcp-sockets.ts';
+import {times} from '../../system/times.ts';
 import {acceptTls} from './accept-tls.ts';
 import {createRequestHandler} from './request-handler.ts';
 import {type RouteHandlers, buildRouteTable} from './routes.ts';
@@ -70,8 +71,11 @@ const LIMITS = {
 	maxHeaderSize: 8 * 1024,
 	headersTimeout: 5000,
 	requestTimeout: 10_000,
-	/** Each check wakes the process, even if there are no connections. */
-	connectionsCheckingInterval: 2500,
+	/**
+	 * How often the two timeouts above are checked. Each check wakes the process, even if there are no connections. A
+	 * connection's first headers have an exact timer (`acceptTls`), and slow clients lock nobody out (`ConnectionSlots`).
+	 */
+	connectionsCheckingInterval: times.fallbackMs,
 	keepAliveTimeout: 5000,
 	/** The Host header is unused, so a missing or repeated one is accepted. */
 	requireHostHeader: false,
