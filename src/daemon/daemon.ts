@@ -30,6 +30,7 @@ import {setProcessName} from './process-name.ts';
 import {mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
 import {getCommandLine, loadHandover} from './reexec.ts';
+import {realClock, startInterval, unrefClock} from '../system/util/wait.ts';
 
 /**
  * Checks for root and /dev/fuse before anything is changed.
@@ -105,7 +106,7 @@ const connectServiceManager = (
 		if (!isForThisProcess || !Number.isFinite(limitUs) || limitUs <= 0) return;
 		const keepAlive = (): void => notify('WATCHDOG=1');
 		keepAlive();
-		setInterval(keepAlive, limitUs / 1000 / 2).unref();
+		startInterval(unrefClock, limitUs / 1000 / 2, keepAlive);
 	};
 	return {
 		startKeepAlive,
@@ -263,10 +264,10 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	logRequestTimeouts(config);
 	manager.ready(`mounted at ${config.mountpoint}`);
 	if (reloadHandover === undefined) manager.startKeepAlive();
-	const trimTimer = setInterval(() => {
+	const trimTimer = startInterval(realClock, TRIM_INTERVAL_MS, () => {
 		trimMemory();
 		crashTakeover.ensureHolder();
-	}, TRIM_INTERVAL_MS);
+	});
 	reloader.setDaemon(daemon);
 	let reason = await Promise.race([signalled, daemon.closed]);
 	while (reason === 'renamed') {
@@ -277,8 +278,8 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 		reloader.setDaemon(daemon);
 		reason = await Promise.race([signalled, daemon.closed]);
 	}
-	clearInterval(trimTimer);
-	const killTimer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
+	trimTimer.stop();
+	const cancelKill = realClock.after(STOP_DEADLINE_MS, () => process.kill(process.pid, 'SIGKILL'));
 	if (reason === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await reloader.handOver())) {
 		await flushLog();
 		exitImmediately(EXIT.ok);
@@ -286,7 +287,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	crashTakeover.stop();
 	manager.stopping();
 	await daemon.stop();
-	clearTimeout(killTimer);
+	cancelKill();
 	if (reason === 'SIGTERM' || reason === 'SIGINT') return EXIT.ok;
 	writeToStderr(
 		`hekafsd: stopped because the mount on ${config.mountpoint} ${reason === 'failed' ? 'failed' : `was ${reason} externally`}\n`,
@@ -319,7 +320,7 @@ main().then(
 	code => {
 		// Avoid process.exit: it joins all threads, and one may hang in a dead mount.
 		process.exitCode = code;
-		setTimeout(() => process.kill(process.pid, 'SIGKILL'), 2000).unref();
+		unrefClock.after(2000, () => process.kill(process.pid, 'SIGKILL'));
 	},
 	(error: unknown) => {
 		// The help or the version was printed.
@@ -328,6 +329,6 @@ main().then(
 		writeToStderr(text);
 		notifyParent({kind: 'failed', text});
 		process.exitCode = error instanceof HekafsError ? error.exitCode : EXIT.failure;
-		setTimeout(() => process.exit(), 200).unref();
+		unrefClock.after(200, () => process.exit());
 	},
 );

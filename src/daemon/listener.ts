@@ -1,11 +1,11 @@
 /** Opens the daemon's TCP port and control socket. */
-import {setTimeout as sleep} from 'node:timers/promises';
 import {startHttpServer, type HttpServer, type HttpServerOptions} from '../cluster/api/server.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {describeError} from '../system/errors.ts';
 import {Components} from './compose.ts';
 import {type DaemonConfig} from './settings/config.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 
 const RETRY_MS = 1000;
 
@@ -45,7 +45,7 @@ export class DaemonListener {
 					await this.listen();
 				} catch (error) {
 					if (!isLogged) this.#log(`cannot listen, retrying: ${describeError(error)}`);
-					await sleep(RETRY_MS);
+					await sleep(realClock, RETRY_MS);
 				}
 			}
 		});

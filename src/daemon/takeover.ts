@@ -27,7 +27,7 @@ import {
 import {type Setting} from './settings/config-sources.ts';
 import {type Launcher} from '../system/subprocess/launcher.ts';
 import {replaceFile} from '../system/util/replace-file.ts';
-import {pollUntil} from '../system/util/wait.ts';
+import {pollUntil, unrefClock} from '../system/util/wait.ts';
 import {type DaemonHandover} from './lifecycle.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
 import {setProcessName} from './process-name.ts';
@@ -183,7 +183,7 @@ export class CrashTakeover {
 	#lock: number | undefined;
 	/** See `TakeoverRecord.attempts`. */
 	#attempts = 0;
-	#stableTimer: NodeJS.Timeout | undefined;
+	#cancelStableTimer = (): void => undefined;
 
 	constructor(options: CrashTakeoverOptions) {
 		this.#options = options;
@@ -307,10 +307,10 @@ export class CrashTakeover {
 
 	/** Resets the takeover count once this daemon has run for STABLE_AFTER_MS. Call this when it starts serving. */
 	startStableTimer(): void {
-		this.#stableTimer = setTimeout(() => {
+		this.#cancelStableTimer = unrefClock.after(STABLE_AFTER_MS, () => {
 			this.#attempts = 0;
 			this.#write({attempts: 0});
-		}, STABLE_AFTER_MS).unref();
+		});
 	}
 
 	/**
@@ -318,7 +318,7 @@ export class CrashTakeover {
 	 * @returns false if there is no state holder, or the record cannot be written.
 	 */
 	saveHandover(handover: DaemonHandover): boolean {
-		clearTimeout(this.#stableTimer);
+		this.#cancelStableTimer();
 		const {pid} = this.#options.launcher;
 		return this.#write({
 			attempts: 0,
@@ -358,7 +358,7 @@ export class CrashTakeover {
 
 	#killOwnHolder(): void {
 		if (this.#record === undefined) return;
-		clearTimeout(this.#stableTimer);
+		this.#cancelStableTimer();
 		process.off('uncaughtException', this.#crash);
 		killStateHolder(this.#record.anchor.pid);
 		this.#record = undefined;

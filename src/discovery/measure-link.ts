@@ -3,8 +3,8 @@
  * only, because firewalls often drop or rate-limit ICMP.
  */
 import {connect, isIPv6} from 'node:net';
-import {setTimeout as delay} from 'node:timers/promises';
 import {run} from '../system/subprocess/command.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 
 /** The network path from this node to a member's hekafsd. */
 export interface LinkMeasurement {
@@ -45,12 +45,12 @@ const exchange = async (
 	new Promise(resolve => {
 		const socket = connect({host: ip, port});
 		const done = (result: 'answered' | 'timed-out' | 'failed'): void => {
-			clearTimeout(timer);
+			cancelTimer();
 			socket.destroy();
 			resolve(result);
 		};
 		// The event loop may have stalled, so pending socket events are handled before the timeout.
-		const timer = setTimeout(() => setImmediate(done, 'timed-out'), timeoutMs);
+		const cancelTimer = realClock.after(timeoutMs, () => setImmediate(done, 'timed-out'));
 		socket.once('connect', () => (request === undefined ? done('answered') : socket.write(request)));
 		socket.once('data', () => done('answered'));
 		socket.on('error', () => done('failed'));
@@ -99,7 +99,7 @@ export const measureLink = async (ip: string, port: number): Promise<LinkMeasure
 		findMtu(ip),
 		Promise.all(
 			Array.from({length: HANDSHAKES}, async (_, i) => {
-				await delay(i * HANDSHAKE_INTERVAL_MS);
+				await sleep(realClock, i * HANDSHAKE_INTERVAL_MS);
 				return exchange(ip, port, HANDSHAKE_TIMEOUT_MS);
 			}),
 		),

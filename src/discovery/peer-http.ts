@@ -9,6 +9,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
 import {monotonicMs} from '../system/util/steady-clock.ts';
+import {realClock} from '../system/util/wait.ts';
 
 export const PEER_STATUS_PATH = '/v1/peer/status';
 
@@ -70,14 +71,14 @@ export const pollAddress = async (
 		address,
 		...(other && {other}),
 	});
-	const started = performance.now();
+	const started = realClock.now();
 	const abortController = new AbortController();
 	const unlink = abortWith(signal, abortController);
 	let timedOut = false as boolean;
-	const timer = setTimeout(() => {
+	const cancelTimer = realClock.after(timeoutMs, () => {
 		timedOut = true;
 		abortController.abort();
-	}, timeoutMs);
+	});
 	/** The error of the last status request, as opposed to that of a connection. */
 	let requestError: unknown;
 	const send = async <T>(request: (connection: TlsConnection) => Promise<T>): Promise<T> => {
@@ -106,7 +107,7 @@ export const pollAddress = async (
 		// Erring towards the peer prevents two servers from each preferring its own clock.
 		const agreedSinceMs = agreedForMs == null ? undefined : sentMs - agreedForMs - 1;
 		const clock = {minMs: peerMs - atMs, maxMs: peerMs + 1 - sentMs, atMs, agreedSinceMs};
-		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started), clock};
+		return {kind: 'report', report, address, elapsedMs: Math.round(realClock.now() - started), clock};
 	};
 	try {
 		let answer = await send(attempt);
@@ -135,7 +136,7 @@ export const pollAddress = async (
 			? invalid(problem)
 			: {kind: 'silent', problem: `${endpoint}: ${problem}`};
 	} finally {
-		clearTimeout(timer);
+		cancelTimer();
 		unlink();
 	}
 };
@@ -146,10 +147,10 @@ export const pollAddress = async (
  */
 export const pollPeer = async (peer: PollTarget, options: PeerPollOptions): Promise<PeerAnswer> => {
 	const {uuid, addresses, port} = peer;
-	const deadline = performance.now() + (options.timeoutMs ?? POLL_TIMEOUT_MS);
+	const deadline = realClock.now() + (options.timeoutMs ?? POLL_TIMEOUT_MS);
 	let best: PeerAnswer = {kind: 'silent', problem: 'no address is known'};
 	for (const [i, address] of addresses.entries()) {
-		const remainingMs = deadline - performance.now();
+		const remainingMs = deadline - realClock.now();
 		if (remainingMs < 1 || options.signal.aborted) break;
 		const timeoutMs = Math.ceil(remainingMs / (addresses.length - i));
 		const answer = await pollAddress({uuid, address, port}, {...options, timeoutMs});

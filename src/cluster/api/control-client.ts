@@ -2,13 +2,13 @@
 import {statSync} from 'node:fs';
 import path from 'node:path';
 import {StringDecoder} from 'node:string_decoder';
-import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../../system/errors.ts';
 import {type HttpResponse, sendHttpRequest} from '../../system/util/http-exchange.ts';
 import {readFileOrEmpty, readStartTicks} from '../../system/posix/process-status.ts';
 import {parseErrorBody, sanitizeText} from './responses.ts';
 import {type ControlResult, handoverPath} from './control.ts';
 import {type ControlBody, type OperationPath, type QueryPath} from './control-endpoints.ts';
+import {realClock, sleep, Timer} from '../../system/util/wait.ts';
 
 const MAX_LINE_CHARS = 1024 * 1024;
 const HEALTHS = ['healthy', 'degraded', 'refusing'] as const;
@@ -129,7 +129,7 @@ const retryDuringReload = async <T>(
 			return await request();
 		} catch (error) {
 			if (!retryableCodes.includes(String(systemErrorCode(error))) || !isReloading(socketPath)) throw error;
-			await delay(RELOAD_POLL_MS, undefined, signal && {signal});
+			await sleep(realClock, RELOAD_POLL_MS, signal);
 		}
 	}
 };
@@ -194,17 +194,19 @@ const withIdleTimeout = async <T>(
 ): Promise<T> => {
 	const idle = new AbortController();
 	// A reload may take longer than the idle timeout.
-	const timer = setTimeout(() => (isReloading(socketPath) ? timer.refresh() : idle.abort()), idleTimeoutMs);
+	const timer: Timer = new Timer(realClock, idleTimeoutMs, () =>
+		isReloading(socketPath) ? timer.restart() : idle.abort(),
+	);
 	try {
 		return await work(signal === undefined ? idle.signal : AbortSignal.any([signal, idle.signal]), () =>
-			timer.refresh(),
+			timer.restart(),
 		);
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
 		signal?.throwIfAborted();
 		throw idle.signal.aborted ? idleTimeoutError(socketPath, idleTimeoutMs) : connectError(error, socketPath);
 	} finally {
-		clearTimeout(timer);
+		timer.stop();
 	}
 };
 

@@ -12,7 +12,7 @@ import {type Fingerprint, MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
 import {parseReport, type StatusReport} from '../../membership/report.ts';
 import {decodeValue} from '../../membership/decode.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {retry} from '../../system/util/wait.ts';
+import {retry, Timer, unrefClock} from '../../system/util/wait.ts';
 import {parseErrorBody} from './responses.ts';
 import {
 	PEER_MAX_BODY_BYTES,
@@ -211,12 +211,12 @@ export class PeerClient {
 		for (const address of listAddresses(peer)) {
 			const endpoint = formatHostPort(address, port);
 			const expiry = new AbortController();
-			const timer = setTimeout(() => expiry.abort(), timeoutMs).unref();
+			const timer = new Timer(unrefClock, timeoutMs, () => expiry.abort());
 			const deadline = signal === undefined ? expiry.signal : AbortSignal.any([expiry.signal, signal]);
 			try {
 				using connection = await connectTls({address, port}, credentials.key, deadline);
 				const refusal = check(connection.fingerprint, endpoint);
-				if (refusal === undefined) return await use(connection, endpoint, () => timer.refresh());
+				if (refusal === undefined) return await use(connection, endpoint, () => timer.restart());
 				lastError = refusal;
 			} catch (error) {
 				if (error instanceof HekafsError) throw error;

@@ -15,6 +15,7 @@ import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {readGlusterfsVersion} from '../../gluster/version.ts';
 import {type Service} from './routes.ts';
 import {formatHostPort, preferIpv4} from '../../membership/address.ts';
+import {realClock} from '../../system/util/wait.ts';
 
 /** Long enough for two retransmissions of a lost SYN. */
 const CONNECT_TIMEOUT_MS = 4000;
@@ -51,14 +52,14 @@ const probePort = async (name: string, ip: string, port: number): Promise<PortCh
 	await new Promise(resolve => {
 		const socket = connect({host: ip, port});
 		const done = (result: PortResult, problem: string): void => {
-			clearTimeout(timer);
+			cancelTimer();
 			socket.destroy();
 			resolve({port, result, problem, ip});
 		};
 		const onTimeout = (): void =>
 			done('silent', `no response from ${formatHostPort(name, port)} within ${CONNECT_TIMEOUT_MS / 1000} s`);
 		// The event loop may have stalled, so pending socket events are handled before the timeout.
-		const timer = setTimeout(() => setImmediate(onTimeout), CONNECT_TIMEOUT_MS);
+		const cancelTimer = realClock.after(CONNECT_TIMEOUT_MS, () => setImmediate(onTimeout));
 		socket.once('connect', () => done('open', ''));
 		socket.once('error', error => {
 			const code = 'code' in error ? String(error.code) : '';

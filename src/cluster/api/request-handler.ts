@@ -16,7 +16,7 @@ import {type Credentials} from '../../membership/keys/key-store.ts';
 import {getPeerCertificate} from '../../membership/keys/tls-client.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {computeFingerprint, type Fingerprint} from '../../membership/keyring.ts';
-import {withTimeout} from '../../system/util/wait.ts';
+import {realClock, startInterval, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-endpoints.ts';
@@ -159,12 +159,12 @@ const handlePeerRequest = async (
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
 		const send: DownloadSender = async content =>
 			typeof content === 'string' ? sendFile(response, content) : sendStream(response, content);
-		const untilMs = performance.now() + PREPARE_MAX_MS;
+		const untilMs = realClock.now() + PREPARE_MAX_MS;
 		const announce = (): void => {
-			if (!response.headersSent && performance.now() < untilMs) response.writeProcessing();
+			if (!response.headersSent && realClock.now() < untilMs) response.writeProcessing();
 		};
-		const timer = route.isSlowToPrepare && setInterval(announce, PROCESSING_EVERY_MS).unref();
-		await route.handle(body, send, signal).finally(() => clearInterval(timer));
+		const timer = route.isSlowToPrepare && startInterval(unrefClock, PROCESSING_EVERY_MS, announce);
+		await route.handle(body, send, signal).finally(() => timer?.stop());
 		return;
 	}
 	const handle = async (): Promise<object> => {
@@ -196,7 +196,7 @@ const handleOperation = async (
 	};
 	let unread = 0;
 	let stalledHeartbeats = 0;
-	const heartbeat = setInterval(() => {
+	const heartbeat = startInterval(realClock, HEARTBEAT_MS, () => {
 		if (response.destroyed) return;
 		// A suspended client, such as `log --follow` after Ctrl-Z, must not fill the daemon's memory.
 		stalledHeartbeats =
@@ -206,7 +206,7 @@ const handleOperation = async (
 		unread = response.writableLength;
 		if (stalledHeartbeats > MAX_STALLED_HEARTBEATS) response.destroy();
 		else response.write('\n');
-	}, HEARTBEAT_MS);
+	});
 	try {
 		const result = await route.run(body, {
 			signal,
@@ -228,7 +228,7 @@ const handleOperation = async (
 		debug('%s failed: %O', route.path, error);
 		write({type: 'error', ...toErrorBody(error)});
 	} finally {
-		clearInterval(heartbeat);
+		heartbeat.stop();
 		response.end();
 	}
 };

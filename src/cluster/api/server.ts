@@ -11,7 +11,6 @@ import {
 	type ServerResponse,
 } from 'node:http';
 import {type AddressInfo, type Socket} from 'node:net';
-import {setTimeout as delay} from 'node:timers/promises';
 import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../../system/errors.ts';
@@ -27,6 +26,7 @@ import {createRequestHandler} from './request-handler.ts';
 import {type RouteHandlers, buildRouteTable} from './routes.ts';
 import {listenOnUnixSocket} from './unix-socket.ts';
 import {formatHostPort} from '../../membership/address.ts';
+import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
 
 const debug = createDebug('hekafs:http');
 
@@ -142,7 +142,10 @@ const listenWhenFree = async (
 	for (let attempt = 0; !closing.aborted; attempt++) {
 		if (attempt % DESCRIBE_EVERY_ATTEMPTS === 0)
 			onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
-		const isDue = await delay(LISTEN_RETRY_MS, true, {signal: closing}).catch(() => false);
+		const isDue = await sleep(realClock, LISTEN_RETRY_MS, closing).then(
+			() => true,
+			() => false,
+		);
 		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) {
 			onPortInUse(undefined);
 			return;
@@ -154,9 +157,9 @@ const closeServer = async (server: Server): Promise<void> => {
 	if (!server.listening) return;
 	const closed = new Promise(resolve => server.close(resolve));
 	server.closeIdleConnections();
-	const force = setTimeout(() => server.closeAllConnections(), CLOSE_GRACE_MS);
+	const cancelForce = realClock.after(CLOSE_GRACE_MS, () => server.closeAllConnections());
 	await closed;
-	clearTimeout(force);
+	cancelForce();
 };
 
 /**
@@ -187,7 +190,7 @@ const createHardenedServer = (handler: ReturnType<typeof createRequestHandler>):
 			socket.end('HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n');
 		else socket.destroy();
 		// A client that neither reads nor closes must not keep the descriptor.
-		setTimeout(() => socket.destroy(), 1000).unref();
+		unrefClock.after(1000, () => socket.destroy());
 	});
 	// A failed accept (EMFILE, ECONNABORTED) must not terminate the daemon.
 	server.on('error', error => debug('server: %s', error.message));

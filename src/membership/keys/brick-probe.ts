@@ -2,6 +2,7 @@
 import {type NodeUuid} from '../ids.ts';
 import {type Credentials} from './key-store.ts';
 import {connectTls, type Endpoint} from './tls-client.ts';
+import {abortAfter} from '../../system/util/wait.ts';
 
 /**
  * Makes a TLS handshake with a brick and checks that it presents the server's key.
@@ -17,7 +18,7 @@ export const probeBrick = async (
 	{credentials, self}: {readonly credentials: Credentials; readonly self: NodeUuid},
 	timeoutMs: number,
 ): Promise<string | undefined> => {
-	const timeout = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
+	const timeout = abortAfter(Math.max(1, Math.ceil(timeoutMs)));
 	let ip: string | undefined;
 	try {
 		using connection = await connectTls(endpoint, credentials.key, timeout, {

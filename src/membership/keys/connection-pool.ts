@@ -3,7 +3,7 @@ import {lookup} from 'node:dns/promises';
 import {type Socket} from 'node:net';
 import {type TLSSocket} from 'node:tls';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {withTimeout} from '../../system/util/wait.ts';
+import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {formatHostPort} from '../address.ts';
 import {type Fingerprint} from '../keyring.ts';
 import {type Credentials} from './key-store.ts';
@@ -100,9 +100,9 @@ export class ConnectionPool {
 			return;
 		}
 		const stopWatching = closeOnRevocation(socket, [ownKey, peerKey], this.#credentials);
-		const timer = setTimeout(close, IDLE_TIMEOUT_MS).unref();
+		const cancelTimer = unrefClock.after(IDLE_TIMEOUT_MS, close);
 		const remove = (): void => {
-			clearTimeout(timer);
+			cancelTimer();
 			stopWatching();
 			socket.ref().off('close', remove).off('data', close);
 			this.#idle.delete(name);

@@ -7,7 +7,7 @@ import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {getSystemCode} from '../posix/errno.ts';
-import {withTimeout} from '../util/wait.ts';
+import {realClock, withTimeout} from '../util/wait.ts';
 import {BackingDirectory, type BackingDirent} from './directory.ts';
 
 /** The calls that a `Backing` takes. */
@@ -145,7 +145,7 @@ interface Call {
 	readonly name: CallName;
 	readonly args: readonly unknown[];
 	readonly timeoutMs: number;
-	timer: NodeJS.Timeout;
+	cancelTimer: () => void;
 	/** Event loop utilization at the time the call was queued. */
 	readonly busySince: EventLoopUtilization;
 	readonly resolve: (value: unknown) => void;
@@ -246,7 +246,7 @@ class QueuedBacking implements Backing {
 
 	/** The age of the running call; 0 if there is none. */
 	get runningMs(): number {
-		return this.#current === undefined ? 0 : performance.now() - this.#startedMs;
+		return this.#current === undefined ? 0 : realClock.now() - this.#startedMs;
 	}
 
 	async call<K extends CallName>(
@@ -258,12 +258,12 @@ class QueuedBacking implements Backing {
 		if (this.#queue.length >= MAX_QUEUED)
 			throw timeoutError(this.root, {name, args}, 'too many operations are queued');
 		const value = await new Promise<unknown>((resolve, reject) => {
-			const timer = setTimeout(() => this.#extendDeadline(call), timeoutMs);
+			const cancelTimer = realClock.after(timeoutMs, () => this.#extendDeadline(call));
 			const call: Call = {
 				name,
 				args,
 				timeoutMs,
-				timer,
+				cancelTimer,
 				busySince: performance.eventLoopUtilization(),
 				resolve,
 				reject,
@@ -284,14 +284,14 @@ class QueuedBacking implements Backing {
 
 	async #execute(call: Call): Promise<void> {
 		const {name, args} = call;
-		this.#startedMs = performance.now();
+		this.#startedMs = realClock.now();
 		// An `unlock` may have stayed in the queue past its deadline, so restart its timer.
 		if (name === 'unlock') this.#setDeadline(call, call.timeoutMs);
 		const [outcome] = await Promise.allSettled([Reflect.apply(this.#directory[name], this.#directory, args)]);
 		const timedOut = this.#unresponsive;
 		this.#current = undefined;
 		this.#unresponsive = false;
-		clearTimeout(call.timer);
+		call.cancelTimer();
 		if (name === 'unlock') this.#locked.delete(args[0]);
 		else if (name === 'tryLock' && outcome.status === 'fulfilled' && outcome.value === true) {
 			const file = String(args[0]);
@@ -317,8 +317,8 @@ class QueuedBacking implements Backing {
 
 	/** Times the call out after `ms`, but only after completions that are already queued have been processed. */
 	#setDeadline(call: Call, ms: number): void {
-		clearTimeout(call.timer);
-		call.timer = setTimeout(() => setImmediate(() => this.#timeOut(call)), ms);
+		call.cancelTimer();
+		call.cancelTimer = realClock.after(ms, () => setImmediate(() => this.#timeOut(call)));
 	}
 
 	#timeOut(call: Call): void {
@@ -338,7 +338,7 @@ class QueuedBacking implements Backing {
 		for (const waiting of this.#queue.splice(0)) {
 			waiting.reject(timeoutError(this.root, waiting, 'an earlier operation is still blocked'));
 			if (waiting.name === 'unlock') this.#queue.push(waiting);
-			else clearTimeout(waiting.timer);
+			else waiting.cancelTimer();
 		}
 	}
 
@@ -348,7 +348,7 @@ class QueuedBacking implements Backing {
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		for (const call of [this.#current ?? [], this.#queue.splice(0)].flat()) {
-			clearTimeout(call.timer);
+			call.cancelTimer();
 			call.reject(this.#closedError());
 		}
 		this.#closed ??= this.#inFlight.then(async () => this.#directory.close());

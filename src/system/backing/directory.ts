@@ -45,6 +45,7 @@ import {
 import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
 import {completeSetAside, removeViaRename} from './set-aside.ts';
 import {type TailPosition, TailReader} from './tails.ts';
+import {realClock} from '../util/wait.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -431,18 +432,18 @@ export class BackingDirectory {
 	 * @returns null if the directory does not exist.
 	 */
 	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPage | null> {
-		const startMs = performance.now();
+		const startMs = realClock.now();
 		return this.#beneath(path, DIRECTORY, async fd => {
 			const names = (await orNull(fs.readdir(procFdPath(fd), {encoding: 'buffer'}))) ?? [];
 			// Every page rereads the names, and must make progress however long that took.
-			const endMs = Math.max(startMs + limitMs, performance.now() + limitMs / 10);
+			const endMs = Math.max(startMs + limitMs, realClock.now() + limitMs / 10);
 			// Names can be added and removed between pages, so resume by sort order.
 			const remaining = names
 				.filter(name => Buffer.compare(name, from) >= 0)
 				.sort((a, b) => Buffer.compare(a, b));
 			const entries: BackingDirent[] = [];
 			for (const [i, name] of remaining.entries()) {
-				if (i > 0 && performance.now() >= endMs) return {entries, next: name};
+				if (i > 0 && realClock.now() >= endMs) return {entries, next: name};
 				const entry = await this.#describeEntry(fd, name);
 				if (entry !== null) entries.push(entry);
 			}

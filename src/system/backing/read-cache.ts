@@ -1,5 +1,6 @@
 /** Detects file changes from attributes, and caches read results for unchanged files. */
 import {type StatxSummary, STATX, S_IFDIR, S_IFMT} from '../posix/statx.ts';
+import {realClock} from '../util/wait.ts';
 
 /**
  * Returns a string that changes with a file's attributes. The ctime alone is not enough, because a node whose clock is
@@ -72,7 +73,7 @@ export class ReadCache {
 		const stamp = attributes && makeContentStamp(attributes);
 		const cached = this.#entries.get(path);
 		// The cast is safe: `read` produced the cached value for this path.
-		const atMs = performance.now();
+		const atMs = realClock.now();
 		if (cached !== undefined && cached.stamp === stamp && atMs - cached.atMs < maxAgeMs)
 			return cached.value as T;
 		this.#entries.delete(path);

@@ -4,7 +4,7 @@
  */
 import {existsSync, readFileSync, renameSync} from 'node:fs';
 import {join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
+import {realClock, sleep} from './wait.ts';
 
 /** The pause points of the commands that change the keyring, in the order in which each command reaches them. */
 export const KEYRING_POINTS = {
@@ -60,6 +60,6 @@ export const createPauseHook = (
 		if (readRequestedStep(join(directory, 'at')) !== at) return;
 		renameSync(join(directory, 'at'), paused);
 		log(`paused at ${at} (HEKAFS_PAUSE_DIR)`);
-		while (existsSync(paused)) await delay(POLL_MS);
+		while (existsSync(paused)) await sleep(realClock, POLL_MS);
 	};
 };

@@ -24,11 +24,59 @@ export const realClock = createClock(true);
 /** Like `realClock`, but its timers do not keep the process alive. */
 export const unrefClock = createClock(false);
 
-/** Resolves after `ms` milliseconds on the given clock. */
-export const sleep = async (clock: Clock, ms: number): Promise<void> =>
-	new Promise(resolve => {
-		clock.after(ms, resolve);
+/**
+ * Resolves after `ms` milliseconds on the given clock.
+ * @throws The signal's reason, as soon as it aborts.
+ */
+export const sleep = async (clock: Clock, ms: number, signal?: AbortSignal): Promise<void> =>
+	new Promise((resolve, reject) => {
+		signal?.throwIfAborted();
+		const abort = (): void => {
+			cancel();
+			// The cast is safe: all signals here abort with an error.
+			reject(signal?.reason as Error);
+		};
+		const cancel = clock.after(ms, () => {
+			signal?.removeEventListener('abort', abort);
+			resolve();
+		});
+		signal?.addEventListener('abort', abort, {once: true});
 	});
+
+/** A timer that can be set again, also by its own action. */
+export class Timer {
+	readonly #start: () => () => void;
+	#cancel: (() => void) | undefined;
+
+	/** Calls `action` after `ms` milliseconds. */
+	constructor(clock: Clock, ms: number, action: () => void) {
+		this.#start = () => clock.after(ms, action);
+		this.#cancel = this.#start();
+	}
+
+	/** Starts the delay again, unless the timer was stopped. */
+	restart(): void {
+		this.#cancel?.();
+		this.#cancel &&= this.#start();
+	}
+
+	stop(): void {
+		this.#cancel?.();
+		this.#cancel = undefined;
+	}
+}
+
+/** Calls `action` every `ms` milliseconds, as for a heartbeat. A background job is a task instead (tasks.ts). */
+export const startInterval = (clock: Clock, ms: number, action: () => void): Timer => {
+	const timer = new Timer(clock, ms, () => {
+		timer.restart();
+		action();
+	});
+	return timer;
+};
+
+/** Returns a signal that aborts after `ms` milliseconds of real time. It does not keep the process alive. */
+export const abortAfter = (ms: number): AbortSignal => AbortSignal.timeout(ms);
 
 /**
  * Waits for `work` for at most `ms` milliseconds, and always clears the timer. After a timeout, `work` is not

@@ -2,6 +2,7 @@
 import {type ServerResponse} from 'node:http';
 import createDebug from 'debug';
 import {HttpError} from '../responses.ts';
+import {realClock, startInterval} from '../../../system/util/wait.ts';
 
 const debug = createDebug('hekafs:http');
 
@@ -56,18 +57,18 @@ export class EventStreams {
 		response.write('retry: 2000\n\n');
 		const stream = new EventStream(response);
 		stream.sendChanges(first);
-		const pollTimer = setInterval(() => {
+		const pollTimer = startInterval(realClock, pollMs, () => {
 			try {
 				stream.sendChanges(sections());
 			} catch (error) {
 				debug('sections: %O', error);
 				response.destroy();
 			}
-		}, pollMs);
-		const heartbeatTimer = setInterval(() => stream.write(':\n\n'), heartbeatMs);
+		});
+		const heartbeatTimer = startInterval(realClock, heartbeatMs, () => stream.write(':\n\n'));
 		const end = (): void => {
-			clearInterval(pollTimer);
-			clearInterval(heartbeatTimer);
+			pollTimer.stop();
+			heartbeatTimer.stop();
 			response.end();
 		};
 		signal.addEventListener('abort', end, {once: true});
