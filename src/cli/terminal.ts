@@ -7,6 +7,7 @@ import {openSync} from 'node:fs';
 import {createInterface} from 'node:readline/promises';
 import {ReadStream} from 'node:tty';
 import {SingleBar} from 'cli-progress';
+import {realClock} from '../system/util/wait.ts';
 
 /** A command's output streams and prompt. */
 export interface Terminal {
@@ -85,7 +86,7 @@ export class RateMeter {
 	readonly #now: () => number;
 
 	/** @param now Monotonic clock in milliseconds. */
-	constructor(now: () => number = () => performance.now()) {
+	constructor(now = realClock.now) {
 		this.#now = now;
 	}
 
@@ -205,8 +206,8 @@ export const limitProgress = (
 	let nextMs = 0;
 	return (text, done, total) => {
 		if (done !== undefined) {
-			if (performance.now() < nextMs) return;
-			nextMs = performance.now() + PROGRESS_INTERVAL_MS;
+			if (realClock.now() < nextMs) return;
+			nextMs = realClock.now() + PROGRESS_INTERVAL_MS;
 		}
 		display.step(text, done, total);
 	};

@@ -1,6 +1,5 @@
 /** Observes the local hekafsd: its effective settings, whether it responds, and its status report. */
 import {join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {getErrorCode, HekafsError, summarizeError} from '../../system/errors.ts';
 import {findByName} from '../../gluster/process.ts';
 import {queryControl} from '../../cluster/api/control-client.ts';
@@ -9,6 +8,7 @@ import {type DaemonConfig, parseDaemonConfig} from '../../daemon/settings/config
 import {readFileHead} from './attempt.ts';
 import {isTransientReason} from './finding.ts';
 import {type Observed, type ServiceObservation} from './observations.ts';
+import {realClock, sleep} from '../../system/util/wait.ts';
 
 export interface SettingsObservation {
 	readonly config: DaemonConfig;
@@ -122,7 +122,7 @@ const toStateKey = ({gate, reasons}: StatusReport): string =>
 
 /**
  * Fetches a report, waiting for the control socket if hekafsd has only just started.
- * @param deadline In `performance.now()` milliseconds.
+ * @param deadline In `realClock.now()` milliseconds.
  */
 const first = async (
 	socketPath: string,
@@ -134,9 +134,9 @@ const first = async (
 		try {
 			return await fetchReport(socketPath, signal);
 		} catch (error) {
-			if (!isRunning || getErrorCode(error) !== 'HEKAFS_NOT_RUNNING' || performance.now() > deadline)
+			if (!isRunning || getErrorCode(error) !== 'HEKAFS_NOT_RUNNING' || realClock.now() > deadline)
 				throw error;
-			await delay(START_POLL_MS, undefined, {signal});
+			await sleep(realClock, START_POLL_MS, signal);
 		}
 	}
 };
@@ -150,10 +150,10 @@ const waitForStableReport = async (
 	signal: AbortSignal,
 	isRunning: boolean,
 ): Promise<StatusReport> => {
-	const deadline = performance.now() + STABILIZE_TIMEOUT_MS;
+	const deadline = realClock.now() + STABILIZE_TIMEOUT_MS;
 	let report = await first(socketPath, signal, deadline, isRunning);
-	while (report.health !== 'healthy' && performance.now() < deadline) {
-		await delay(POLL_INTERVAL_MS, undefined, {signal});
+	while (report.health !== 'healthy' && realClock.now() < deadline) {
+		await sleep(realClock, POLL_INTERVAL_MS, signal);
 		const next = await fetchReport(socketPath, signal);
 		if (!isTransient(next) && toStateKey(next) === toStateKey(report)) return next;
 		report = next;

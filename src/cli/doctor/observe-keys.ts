@@ -13,6 +13,7 @@ import {type Fingerprint, type Keyring} from '../../membership/keyring.ts';
 import {type AddressObservation, type KeyFault, type KeysObservation} from './observations.ts';
 import {summarizeError} from '../../system/errors.ts';
 import {resolveName} from '../../cluster/api/reach.ts';
+import {abortAfter} from '../../system/util/wait.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 8000;
 /** Limit per node, for names and for the IP addresses of each name. */
@@ -78,7 +79,7 @@ export const probeAddresses = async (
 ): Promise<readonly HandshakeResults[]> => {
 	const handshake = async (address: string, port: number): Promise<readonly Fingerprint[]> => {
 		try {
-			using connection = await connectTls({address, port}, key, AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS));
+			using connection = await connectTls({address, port}, key, abortAfter(HANDSHAKE_TIMEOUT_MS));
 			return [connection.fingerprint];
 		} catch {
 			return [];

@@ -18,6 +18,7 @@ import {measureLink} from '../../discovery/measure-link.ts';
 import {findUniquePid} from './observe-daemon.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {probePorts, selectLinkAddress} from '../../cluster/api/reach.ts';
+import {abortAfter} from '../../system/util/wait.ts';
 
 /** glusterd's fixed port. */
 export const GLUSTERD_PORT = 24_007;
@@ -125,7 +126,7 @@ const fetchClaim = async (host: string, port: number): Promise<PeerClaim | null>
 		const {body} = await sendHttpRequest({
 			target: {host, port, path: '/v1/status'},
 			maxBytes: MAX_REPORT_BYTES,
-			signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+			signal: abortAfter(REQUEST_TIMEOUT_MS),
 		});
 		return parsePeerClaim(body);
 	} catch {

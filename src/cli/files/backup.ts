@@ -19,6 +19,7 @@ import {requestScrub} from '../maintain/scrub.ts';
 import {type OpenSnapshot, openSnapshot} from './snapshot.ts';
 import {fetchStableStatus} from '../inspect/status.ts';
 import {createProgressDisplay, limitProgress} from '../terminal.ts';
+import {realClock} from '../../system/util/wait.ts';
 
 /** Outlasts the announcement of a writer that has lost power. */
 const DEFAULT_WAIT_S = 120;
@@ -97,8 +98,8 @@ const copyMount = async (
 	waitMs: number,
 ): Promise<CopyOutcome> => {
 	await copy.update(root);
-	const untilMs = performance.now() + waitMs;
-	for (let updates = 0; updates <= UPDATES_MIN || performance.now() < untilMs; updates++) {
+	const untilMs = realClock.now() + waitMs;
+	for (let updates = 0; updates <= UPDATES_MIN || realClock.now() < untilMs; updates++) {
 		const check = await snapshot.check();
 		if (check.kind === 'failed' || (check.kind === 'consistent' && copy.unstable.size === 0)) return check;
 		if (check.kind === 'changed')
@@ -175,7 +176,7 @@ export const runBackup = async (context: CommandContext, options: BackupOptions)
 	const {report} = await fetchStableStatus(context);
 	checkTarget(options, report.mountpoint);
 	if (options.verify) await requireIdenticalReplicas(context, report, warn);
-	const untilMs = performance.now() + waitMs;
+	const untilMs = realClock.now() + waitMs;
 	for (let useMirror = true; ;) {
 		using snapshot = await openSnapshot(context, {waitMs: Math.ceil(waitMs), useMirror});
 		try {
@@ -187,7 +188,7 @@ export const runBackup = async (context: CommandContext, options: BackupOptions)
 			if (result.leftOut.length > 0) warn(`skipped special files: ${formatPathList(result.leftOut)}`);
 			return result;
 		} catch (error) {
-			const isLast = snapshot.isOffline || performance.now() >= untilMs;
+			const isLast = snapshot.isOffline || realClock.now() >= untilMs;
 			if (error instanceof MirrorUnusableError) {
 				warn(formatFallback(error.message));
 				useMirror = false;

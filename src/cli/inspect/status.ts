@@ -1,7 +1,6 @@
 /** `hfs_config status`: fetches this node's status report and shows it, once or after every change. */
 import {readFile} from 'node:fs/promises';
 import path from 'node:path';
-import {setTimeout as sleep} from 'node:timers/promises';
 import * as z from 'zod';
 import {describeError, getErrorCode, EXIT, HekafsError} from '../../system/errors.ts';
 import {queryControl, runControl} from '../../cluster/api/control-client.ts';
@@ -14,6 +13,7 @@ import {readSettings} from '../../daemon/settings/config.ts';
 import {type RegisterCommand, type CommandContext, healthExitCode} from '../context.ts';
 import {formatStatus} from './status-text.ts';
 import {createPainter} from '../terminal.ts';
+import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
 
 interface FetchedStatus {
 	readonly report: StatusReport;
@@ -55,7 +55,7 @@ const readPublicStatus = async (signal: AbortSignal): Promise<string | undefined
 		const {mountpoint} = readSettings([], process.env).config;
 		return await Promise.race([
 			readFile(path.join(mountpoint, '.hekafs', 'status'), 'utf8'),
-			sleep(PUBLIC_STATUS_TIMEOUT_MS, undefined, {signal, ref: false}),
+			sleep(unrefClock, PUBLIC_STATUS_TIMEOUT_MS, signal).then(() => undefined),
 		]);
 	} catch {
 		return undefined;
@@ -153,7 +153,7 @@ const watchStatus = async (
 			else terminal.out(previousKey === '' || context.json() ? output : `\n${output}`);
 			previousKey = key;
 		}
-		await sleep(intervalMs, undefined, {signal}).catch(() => undefined);
+		await sleep(realClock, intervalMs, signal).catch(() => undefined);
 	}
 	return last;
 };

@@ -1,5 +1,4 @@
 /** `hfs_config verify`, `rescan`, `remount`, `reload` and `heal`: operations that run in the daemon. */
-import {setTimeout as sleep} from 'node:timers/promises';
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
@@ -8,6 +7,7 @@ import {type RegisterCommand, type CommandContext, healthExitCode, runOperation}
 import {findNode} from '../find-node.ts';
 import {createProgressDisplay} from '../terminal.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
+import {realClock, sleep} from '../../system/util/wait.ts';
 
 const registerHealthCommand = (
 	program: Command,
@@ -126,7 +126,7 @@ const waitUntilHealed = async (context: CommandContext): Promise<ExitCode> => {
 				peakPending = Math.max(peakPending, pending);
 				progress.step('healing replicas', peakPending - pending, peakPending);
 			}
-			await sleep(HEAL_POLL_MS, undefined, {signal}).catch(() => undefined);
+			await sleep(realClock, HEAL_POLL_MS, signal).catch(() => undefined);
 		}
 	} finally {
 		progress.clear();
