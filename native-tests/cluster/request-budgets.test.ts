@@ -1,5 +1,9 @@
-/** Limits the requests that three servers send to the bricks for the workloads of `npm run bench`. */
+/** Limits the requests that three servers send to the bricks for the workloads of `npm run bench`, and their idle wake-ups. */
+import {readFileSync} from 'node:fs';
+import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
+import {queryControl} from '../../src/cluster/api/control-client.ts';
+import {type TaskReport} from '../../src/system/util/tasks.ts';
 import {
 	BURSTS,
 	createTree,
@@ -37,6 +41,15 @@ const BUDGETS = {
 	'burst of replace': {perOperation: 115, perSecond: 100},
 } as const;
 
+/**
+ * What an idle server may do per second. A slow machine does less. `wakeUps` counts each time that the main thread has
+ * slept, also for a call in the thread pool, and so includes timers that belong to no task.
+ */
+const IDLE_BUDGET = {taskRuns: 20, wakeUps: 150};
+/** A node is idle after 11 s without a request, and notices that within a second. */
+const IDLE_AFTER_MS = 12_000;
+const IDLE_RUN_MS = 6000;
+
 const FILES = 100;
 const BURST_WRITES = 10;
 /** The cheapest run counts. A stall or a scan adds requests to one run, whereas a costlier build adds them to all. */
@@ -63,6 +76,43 @@ const isWithinBudget = async (
 	return Math.min(...shares) <= 1;
 };
 
+/** Reads how often each task of a daemon has run, and how often its main thread has slept (proc_pid_status(5)). */
+const readActivity = async (cluster: Cluster, host: Host) => {
+	const socketPath = `/proc/${host.namespaces.initPid}/root/run/hekafs/control.sock`;
+	// The cast is safe: the daemon is this build.
+	const tasks = JSON.parse(await queryControl('/v1/tasks', {socketPath})) as readonly TaskReport[];
+	const status = readFileSync(`/proc/${cluster.daemon(host).outsidePid}/status`, 'utf8');
+	return {tasks, wakeUps: Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(status)![1])};
+};
+
+/** Whether a node that nothing uses stays within `IDLE_BUDGET` in one of several runs. */
+const isIdleWithinBudget = async (t: ExecutionContext, cluster: Cluster, host: Host): Promise<boolean> => {
+	for (let run = 0; run < RUNS; run++) {
+		const startMs = performance.now();
+		const before = await readActivity(cluster, host);
+		await delay(IDLE_RUN_MS);
+		const after = await readActivity(cluster, host);
+		const seconds = (performance.now() - startMs) / 1000;
+		const counts = after.tasks
+			.map(({name, runs}) => ({
+				name,
+				runs: runs - (before.tasks.find(task => task.name === name)?.runs ?? 0),
+			}))
+			.filter(({runs}) => runs > 0);
+		const taskRuns = counts.reduce((sum, {runs}) => sum + runs, 0) / seconds;
+		const wakeUps = (after.wakeUps - before.wakeUps) / seconds;
+		t.log(
+			`idle, per second: ${taskRuns.toFixed(1)} of ${IDLE_BUDGET.taskRuns} task runs, ${wakeUps.toFixed(1)} of ${IDLE_BUDGET.wakeUps} wake-ups`,
+		);
+		t.log(
+			`idle, runs in ${seconds.toFixed(1)} s: ${counts.map(({name, runs}) => `${name} ${runs}`).join(', ')}`,
+		);
+		t.true(wakeUps > 0 && after.tasks.length > 0, 'wake-ups and tasks are counted');
+		if (taskRuns <= IDLE_BUDGET.taskRuns && wakeUps <= IDLE_BUDGET.wakeUps) return true;
+	}
+	return false;
+};
+
 const waitForMirrors = async ({hosts}: Store): Promise<unknown> =>
 	Promise.all(
 		hosts.map(async host => readUntilMirrorServes(host, async () => host.readFile(`${ROOT}/${QUIET_FILE}`))),
@@ -85,11 +135,14 @@ nativeTest(
 		};
 		const store = await openStore(cluster.lab.hosts);
 		await createTree(store, FILES);
+		const idle = delay(IDLE_AFTER_MS);
 		// A mirror is quiet once no writer is announced, and its node has read all journals once more.
 		for (const host of store.hosts)
 			await waitFor(async () => (await fetchStatus(host)).mirror!.quiet, {
 				what: `the mirror of ${host.name} is quiet`,
 			});
+		await idle;
+		if (!(await isIdleWithinBudget(t, cluster, cluster.host(2)))) exceeded.push('idle');
 		await waitForMirrors(store);
 		await check('quiet reading', async () => readTree(store, FILES));
 		await check('light reading', async () => readLightly(store, 2));
