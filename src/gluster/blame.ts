@@ -1,6 +1,5 @@
 /** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
 import {join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../system/backing/backing.ts';
 import {entryPath} from '../system/backing/beneath.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
@@ -10,6 +9,7 @@ import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../system/pos
 import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
 import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 import {CLIENT_PREFIX} from './volfile.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 
 const MAX_VALUE_BYTES = 256;
 
@@ -231,7 +231,7 @@ const pollMount = async <T>(
 	failure: string,
 	check: () => Promise<T | undefined>,
 ): Promise<T> => {
-	const deadline = performance.now() + (o.timeoutMs ?? MARK_TIMEOUT_MS);
+	const deadline = realClock.now() + (o.timeoutMs ?? MARK_TIMEOUT_MS);
 	for (;;) {
 		o.signal?.throwIfAborted();
 		let lastError: unknown;
@@ -242,8 +242,8 @@ const pollMount = async <T>(
 			if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST') throw error;
 			lastError = error;
 		}
-		if (performance.now() >= deadline) throw markFailed(failure, lastError);
-		await delay(POLL_MS);
+		if (realClock.now() >= deadline) throw markFailed(failure, lastError);
+		await sleep(realClock, POLL_MS);
 	}
 };
 

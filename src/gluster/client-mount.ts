@@ -3,7 +3,6 @@
  * state in its virtual `.meta` directory.
  */
 import {rm} from 'node:fs/promises';
-import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../system/errors.ts';
 import {FuseConnection} from '../system/posix/mount.ts';
 import {
@@ -24,6 +23,7 @@ import {
 	forceUnmount,
 } from './mount-point.ts';
 import {findProcess, isAlive, stopProcess, type VerifiedProcess, waitForExit} from './process.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 
 /** Relative to the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
 export const REPLICATE_META = '.meta/graphs/active/afr/private';
@@ -168,13 +168,13 @@ const mountFailed = (o: ClientMountOptions, reason: string): HekafsError =>
  * Polls the mount table. The exit code is useless: it is always 0, and a client that a brick rejects unmounts itself.
  */
 const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Promise<Mount> => {
-	const deadline = performance.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+	const deadline = realClock.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 	for (;;) {
 		const mount = findMount(o.directory);
 		if (isGlusterMount(mount)) return mount;
 		if (!isAlive(process)) throw mountFailed(o, 'glusterfs exited without mounting');
-		if (performance.now() >= deadline) throw mountFailed(o, 'glusterfs is running but did not mount in time');
-		await delay(POLL_MS);
+		if (realClock.now() >= deadline) throw mountFailed(o, 'glusterfs is running but did not mount in time');
+		await sleep(realClock, POLL_MS);
 	}
 };
 

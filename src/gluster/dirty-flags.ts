@@ -4,7 +4,6 @@
  */
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {setTimeout as delay} from 'node:timers/promises';
 import {Errno, errnoName, hasErrorCode, systemError} from '../system/posix/errno.ts';
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../system/posix/pooled.ts';
@@ -19,6 +18,7 @@ import {
 	INDICES_DIRECTORY,
 	GLUSTERFS_DIRECTORY,
 } from './brick-tree.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 
 const DIRTY_XATTR = cstring('trusted.afr.dirty');
 /** Three 32-bit counters: data, metadata and entries. */
@@ -84,7 +84,7 @@ const findDirtyDirectories = async function* (
 const sampleStaleCount = async (path: string): Promise<number> => {
 	let minimum = await readDirtyCount(path);
 	for (let i = 1; i < SAMPLES && minimum !== 0; i++) {
-		await delay(BETWEEN_SAMPLES_MS);
+		await sleep(realClock, BETWEEN_SAMPLES_MS);
 		minimum = Math.min(minimum, await readDirtyCount(path));
 	}
 	return minimum;
@@ -175,7 +175,7 @@ export class DirtyFlags {
 	 * @returns The number of directories cleared.
 	 */
 	async clearStale(brick: string, olderThanMs: number, indices: readonly IndexName[]): Promise<number> {
-		const nowMs = performance.now();
+		const nowMs = realClock.now();
 		const sinceMs = new Map<string, number>();
 		let cleared = 0;
 		for await (const {gfid, path} of findDirtyDirectories(brick, indices)) {

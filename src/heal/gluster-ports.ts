@@ -65,7 +65,7 @@ import {
 } from '../gluster/volfile.ts';
 import {probeBrick} from '../membership/keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../membership/keys/key-store.ts';
-import {pollUntil} from '../system/util/wait.ts';
+import {pollUntil, realClock} from '../system/util/wait.ts';
 import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
 import {type AddressFamily, findBrickLoopback} from '../gluster/address-family.ts';
@@ -430,8 +430,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 	}
 
 	async canReach(server: Server): Promise<boolean> {
-		const deadlineMs = performance.now() + CONNECT_LIMIT_MS;
-		return pollUntil(async () => this.#canConnect(server, deadlineMs - performance.now()), {
+		const deadlineMs = realClock.now() + CONNECT_LIMIT_MS;
+		return pollUntil(async () => this.#canConnect(server, deadlineMs - realClock.now()), {
 			intervalMs: CONNECT_RETRY_MS,
 			timeoutMs: REFUSED_LIMIT_MS,
 		});

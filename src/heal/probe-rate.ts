@@ -5,6 +5,7 @@
  */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {realClock} from '../system/util/wait.ts';
 
 /** All members together then connect to one brick at most five times a second. */
 const REUSE_PER_MEMBER_MS = 200;
@@ -21,7 +22,7 @@ export const createRateLimitedProbe = (
 	{servers}: ServerSet,
 	canConnect: (server: Server) => Promise<boolean>,
 	members: () => number,
-	now: () => number = () => performance.now(),
+	now = realClock.now,
 ): (() => Promise<ReadonlySet<NodeUuid>>) => {
 	const reachedAt = new Map<NodeUuid, number>();
 	const probe = async (server: Server): Promise<readonly NodeUuid[]> => {

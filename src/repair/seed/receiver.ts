@@ -10,6 +10,7 @@ import {computeSetId, hasServer, type Server, type ServerSet} from '../../member
 import {run} from '../../system/subprocess/command.ts';
 import {type BrickSeedRequest} from './protocol.ts';
 import {runSeedTask} from './run-task.ts';
+import {abortAfter} from '../../system/util/wait.ts';
 
 /** After a pass with at most this many entries, the final pass is expected to be short. */
 const FEW_ENTRIES = 500;
@@ -106,7 +107,7 @@ export class BrickReceiver {
 		if (session === undefined) return false;
 		this.#session = undefined;
 		return this.#lock(async () => {
-			const signal = AbortSignal.timeout(
+			const signal = abortAfter(
 				Math.max(0, Math.round(this.#options.writeWaitMs - pausedMs - LATER_STEPS_MS)),
 			);
 			try {

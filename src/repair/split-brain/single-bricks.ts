@@ -23,7 +23,7 @@ import {
 	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {retry} from '../../system/util/wait.ts';
+import {abortAfter, retry} from '../../system/util/wait.ts';
 import {
 	listInodes,
 	readReplica,
@@ -227,7 +227,7 @@ class MountedBricks implements SingleBricks {
 				modified: new Date(replica.mtimeMs).toISOString(),
 				size: isDirectory(replica) ? 0 : state.size,
 			},
-			AbortSignal.timeout(LONG_TIMEOUT_MS),
+			abortAfter(LONG_TIMEOUT_MS),
 		);
 	}
 

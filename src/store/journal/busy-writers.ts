@@ -4,6 +4,7 @@ import {type BusyWriter} from '../../membership/report.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {type JournalRecord} from './format.ts';
 import {displayPath, escapePath} from './log.ts';
+import {realClock} from '../../system/util/wait.ts';
 
 /** Counts decay with this time constant, like the load average, and so approach the changes per minute. */
 const MINUTE_MS = 60_000;
@@ -24,7 +25,7 @@ export class BusyWriters {
 	#decayedAtMs = 0;
 
 	/** @param nowMs Monotonic. */
-	add(node: NodeUuid, records: readonly JournalRecord[], nowMs = performance.now()): void {
+	add(node: NodeUuid, records: readonly JournalRecord[], nowMs = realClock.now()): void {
 		this.#decay(nowMs);
 		for (const {uid, command, path, to} of records) {
 			const key = `${node} ${uid} ${command}`;
@@ -40,7 +41,7 @@ export class BusyWriters {
 	}
 
 	/** Lists the busiest writers, most changes first. */
-	list(nowMs = performance.now()): readonly BusyWriter[] {
+	list(nowMs = realClock.now()): readonly BusyWriter[] {
 		this.#decay(nowMs);
 		return this.#rank()
 			.slice(0, LISTED_MAX)
