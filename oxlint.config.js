@@ -89,12 +89,49 @@ const HOMES = {
 	],
 };
 
+/** The files of src/ that may use timers and clocks directly. All others take a `Clock` (ADR-0101). */
+const REAL_TIME = [
+	// The clocks themselves.
+	'system/util/{wait,repeat,steady-clock}.ts',
+	// Worker threads, and the tables that they share.
+	'fuse/{serve,pool}.ts',
+	'overlay/{passthrough,tables,validation}/*.ts',
+	'overlay/{serving-thread,guard,recorder,inode-resolver,directory-search}.ts',
+	'overlay/generations/lock-reclaim.ts',
+	// The launcher and the supervision of other processes.
+	'system/subprocess/*.ts',
+];
+
+const USE_CLOCK = 'Use a Clock (src/system/util/wait.ts), or a task for background work.';
+const NO_EXIT = {
+	object: 'process',
+	property: 'exit',
+	message: 'Only the two programs end the process; the rest throws.',
+};
+const NO_CLOCKS = [
+	['performance', 'now'],
+	['process', 'hrtime'],
+	['AbortSignal', 'timeout'],
+	['globalThis', 'setTimeout'],
+	['globalThis', 'setInterval'],
+].map(([object, property]) => ({object, property, message: USE_CLOCK}));
+const NO_TIMERS = ['setTimeout', 'setInterval'].map(name => ({name, message: USE_CLOCK}));
+/** setImmediate only yields to the event loop. */
+const NO_TIMER_IMPORTS = ['node:timers', 'node:timers/promises'].map(name => ({
+	name,
+	allowImportNames: ['setImmediate'],
+	message: USE_CLOCK,
+}));
+
 const importsOnly = (files, allowed, message) => ({
 	files: [files],
 	rules: {
 		'no-restricted-imports': [
 			'error',
-			{patterns: [{group: ['**', ...allowed.map(pattern => `!${pattern}`)], message}]},
+			{
+				paths: NO_TIMER_IMPORTS,
+				patterns: [{group: ['**', ...allowed.map(pattern => `!${pattern}`)], message}],
+			},
 		],
 	},
 });
@@ -221,14 +258,6 @@ export default {
 		'typescript/require-array-sort-compare': 'off',
 		'import/no-cycle': 'error',
 		'import/no-default-export': 'error',
-		'no-restricted-properties': [
-			'error',
-			{
-				object: 'process',
-				property: 'exit',
-				message: 'Only the two programs end the process; the rest throws.',
-			},
-		],
 		// Functions inside are counted by themselves.
 		'max-statements': ['error', 65],
 	},
@@ -241,8 +270,19 @@ export default {
 			'The codec turns bytes into values and back, and needs nothing for it.',
 		),
 		{
-			files: ['src/daemon/daemon.ts', 'src/cli/hfs-config.ts', '{test,native-tests,bench}/**'],
-			rules: {'no-restricted-properties': 'off'},
+			files: ['src/**'],
+			rules: {
+				'no-restricted-globals': ['error', ...NO_TIMERS],
+				'no-restricted-properties': ['error', NO_EXIT, ...NO_CLOCKS],
+			},
+		},
+		{
+			files: REAL_TIME.map(pattern => `src/${pattern}`),
+			rules: {'no-restricted-globals': 'off', 'no-restricted-properties': ['error', NO_EXIT]},
+		},
+		{
+			files: ['src/daemon/daemon.ts', 'src/cli/hfs-config.ts'],
+			rules: {'no-restricted-properties': ['error', ...NO_CLOCKS]},
 		},
 	],
 };
