@@ -11,7 +11,6 @@ import {
 	type ServerResponse,
 } from 'node:http';
 import {type AddressInfo, type Socket} from 'node:net';
-import {setTimeout as delay} from 'node:timers/promises';
 import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../../system/errors.ts';
@@ -21,11 +20,13 @@ import {closeOnRevocation} from '../../membership/keys/connection-pool.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {describeListener} from '../../system/posix/tcp-sockets.ts';
+import {times} from '../../system/times.ts';
 import {acceptTls} from './accept-tls.ts';
 import {createRequestHandler} from './request-handler.ts';
 import {type RouteHandlers, buildRouteTable} from './routes.ts';
 import {listenOnUnixSocket} from './unix-socket.ts';
 import {formatHostPort} from '../../membership/address.ts';
+import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
 
 const debug = createDebug('hekafs:http');
 
@@ -70,8 +71,11 @@ const LIMITS = {
 	maxHeaderSize: 8 * 1024,
 	headersTimeout: 5000,
 	requestTimeout: 10_000,
-	/** Each check wakes the process, even if there are no connections. */
-	connectionsCheckingInterval: 2500,
+	/**
+	 * How often the two timeouts above are checked. Each check wakes the process, even if there are no connections. A
+	 * connection's first headers have an exact timer (`acceptTls`), and slow clients lock nobody out (`ConnectionSlots`).
+	 */
+	connectionsCheckingInterval: times.fallbackMs,
 	keepAliveTimeout: 5000,
 	/** The Host header is unused, so a missing or repeated one is accepted. */
 	requireHostHeader: false,
@@ -138,7 +142,10 @@ const listenWhenFree = async (
 	for (let attempt = 0; !closing.aborted; attempt++) {
 		if (attempt % DESCRIBE_EVERY_ATTEMPTS === 0)
 			onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
-		const isDue = await delay(LISTEN_RETRY_MS, true, {signal: closing}).catch(() => false);
+		const isDue = await sleep(realClock, LISTEN_RETRY_MS, closing).then(
+			() => true,
+			() => false,
+		);
 		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) {
 			onPortInUse(undefined);
 			return;
@@ -150,9 +157,9 @@ const closeServer = async (server: Server): Promise<void> => {
 	if (!server.listening) return;
 	const closed = new Promise(resolve => server.close(resolve));
 	server.closeIdleConnections();
-	const force = setTimeout(() => server.closeAllConnections(), CLOSE_GRACE_MS);
+	const cancelForce = realClock.after(CLOSE_GRACE_MS, () => server.closeAllConnections());
 	await closed;
-	clearTimeout(force);
+	cancelForce();
 };
 
 /**
@@ -183,7 +190,7 @@ const createHardenedServer = (handler: ReturnType<typeof createRequestHandler>):
 			socket.end('HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n');
 		else socket.destroy();
 		// A client that neither reads nor closes must not keep the descriptor.
-		setTimeout(() => socket.destroy(), 1000).unref();
+		unrefClock.after(1000, () => socket.destroy());
 	});
 	// A failed accept (EMFILE, ECONNABORTED) must not terminate the daemon.
 	server.on('error', error => debug('server: %s', error.message));
