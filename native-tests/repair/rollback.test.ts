@@ -54,7 +54,7 @@ nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', 
 	await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
 		what: 'h2 logs the rollback',
 	});
-	// If the first mount takes longer than START_GRACE_MS, reads come from the mirror, which was restored too.
+	// If the first mount takes longer than `times.startGraceMs`, reads come from the mirror, which was restored too.
 	await waitForSentinel(h2, 'writable', true);
 	t.is(await h2.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
 	await waitFor(async () => (await fetchStatus(h1)).set?.epoch === hosts.length + 2, {

@@ -28,6 +28,7 @@ import {determineFamily, determineNodeUuid, UuidWatcher} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {createStderrLogger} from './log-line.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
+import {checkTimeouts} from '../system/times.ts';
 
 /**
  * The state that one hekafsd hands over to the next. It is serialized, so its fields are covered by FORMAT in
@@ -275,6 +276,7 @@ export const startDaemon = async (
 	const keys = await KeyStore.open(self, config, log);
 	if (handover === undefined) await prepareOverlayMountpoint(config.mountpoint);
 	debug('node %s, %o', self, config);
+	if (config.backend.kind === 'gluster') for (const text of checkTimeouts(config)) log(`warning: ${text}`);
 	const lockCheck = openLockCheckStore(config.run, handover !== undefined);
 	const components = new Components({settings: config, self, stateStore, keys, reloader, lockCheck, log});
 	const {gluster, node, store, cluster} = components;

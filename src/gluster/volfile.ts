@@ -6,6 +6,7 @@ import {isAddress, isPort, normalizeAddress} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type AddressFamily} from './address-family.ts';
+import {times} from '../system/times.ts';
 
 /**
  * Returns the name of a server's client translator, which also names its changelog xattr, `trusted.afr.cfs-<uuid>`.
@@ -72,7 +73,7 @@ export const formatVolfile = (translators: readonly Translator[]): string =>
 	`${translators.map(formatTranslator).join('\n\n')}\n`;
 
 /** The connection is closed if data or a keepalive probe is not acknowledged for this long. */
-const UNACKNOWLEDGED_S = 3;
+const UNACKNOWLEDGED_S = times.lostHostMs / 1000;
 const PROBE_INTERVAL_S = 1;
 
 /**
@@ -207,12 +208,6 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 	return formatVolfile(translators);
 };
 
-/**
- * A server whose process does not respond for this long counts as down. The first write blocks for one to two times as
- * long (measured: 7 to 10 s with a timeout of 5 s), because sending anything restarts the timer (GlusterFS' `rpc-clnt-ping`). That is
- * still within an operation's deadline. This covers a stalled process; `TRANSPORT_OPTIONS` detects a lost host sooner.
- */
-const PING_TIMEOUT_S = 4;
 /** A call that a connected server doesn't answer fails after this time. */
 const FRAME_TIMEOUT_S = 60;
 /** How often the self-heal daemon scans its index; GlusterFS rejects less than 5. */
@@ -242,7 +237,7 @@ const buildClientTranslator = (
 		set,
 		under = set,
 		addressOf = s => s.address,
-		pingTimeoutS = PING_TIMEOUT_S,
+		pingTimeoutS = times.pingTimeoutMs / 1000,
 		family = 'inet',
 		tls,
 	}: ClientVolfileOptions,

@@ -26,6 +26,7 @@ import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {listConnected, type ProbeResult} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
 import {SwitchoverTracker} from './reconfigure/switching.ts';
+import {IDLE_FACTOR} from '../system/times.ts';
 
 /**
  * An idle node probes every 3 s, which costs each brick about 0.1 % of a CPU. Beyond this many nodes, each probes less
@@ -64,10 +65,6 @@ const DRAIN_LIMIT_MS = 3000;
 const DRAIN_POLL_MS = 5;
 /** Just over 10 s, so that a health check every ten seconds counts as use and sees current state. */
 const IDLE_AFTER_MS = 11_000;
-/**
- * The maximum that the gate's lease allows (src/membership/gate.ts): a 3 s interval plus a probe that hangs for 2 s.
- */
-const IDLE_FACTOR = 3;
 
 /** This node's identity, ports and current state, with the mutexes that serialize changes to its mounts and brick. */
 export class ControllerState {

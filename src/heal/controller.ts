@@ -28,19 +28,13 @@ import {
 } from './cluster-view.ts';
 import {type ControllerState} from './controller-state.ts';
 import {isOrphaned} from './reconfigure/finalize.ts';
-import {ReadSourceSelector, START_GRACE_MS} from './read-source.ts';
+import {ReadSourceSelector} from './read-source.ts';
 import {desiredExport, brickMatchesDesiredState, localServerUuid, stopServing} from './local-brick.ts';
 import {MARKER_CACHE_MS} from './metadata.ts';
+import {times} from '../system/times.ts';
 
 const debug = createDebug('hekafs:heal');
 
-/** Interval between ticks. */
-const TICK_MS = 500;
-/**
- * The interval in the steady state. It can be longer because GlusterFS itself refuses writes without quorum or from an
- * old set.
- */
-const STEADY_TICK_MS = 1000;
 /** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
 /** Timeout and polling interval for commands that need a current count of pending heals. */
@@ -154,7 +148,7 @@ export class Controller {
 		const {node} = this.#options;
 		// The first tick may wait long for a mount, but reads must not (invariant P4).
 		this.#readSource.begin();
-		this.#cancelMirrorFallback = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
+		this.#cancelMirrorFallback = node.ports.after(times.startGraceMs + TIMER_EARLY_MS, () => {
 			if (!this.#stopping && node.current === undefined) this.#updateGate();
 		});
 		this.requestTick();
@@ -297,8 +291,8 @@ export class Controller {
 			// A deferring node does not probe, and must notice its first user quickly.
 			const intervalMs =
 				(this.isSteady && !node.switching.isDeferred) || this.#isWaitingToJoin
-					? node.scaleInterval(STEADY_TICK_MS, 'the cluster')
-					: TICK_MS;
+					? node.scaleInterval(times.tickMs, 'the cluster')
+					: times.busyTickMs;
 			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () => this.#startTick());
 		});
 	}
@@ -365,7 +359,7 @@ export class Controller {
 	async #whileProbing(action: Promise<void>): Promise<void> {
 		const {node} = this.#options;
 		const done = action.then(() => true);
-		while (!(await withTimeout(done, TICK_MS, () => false, node.ports))) {
+		while (!(await withTimeout(done, times.busyTickMs, () => false, node.ports))) {
 			await this.#probe();
 			this.#updateGate();
 		}
@@ -379,11 +373,13 @@ export class Controller {
 		const {node} = this.#options;
 		if (node.probe?.kind !== 'seen' || !this.isSteady) return false;
 		const [probeMs, tickMs] = [
-			node.scaleProbeInterval(STEADY_TICK_MS),
-			node.scaleInterval(STEADY_TICK_MS, 'the cluster'),
+			node.scaleProbeInterval(times.tickMs),
+			node.scaleInterval(times.tickMs, 'the cluster'),
 		];
 		// Otherwise only a tick that directly follows another, as after a round of discovery, needs no probe.
-		return node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : TICK_MS / 2);
+		return (
+			node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : times.busyTickMs / 2)
+		);
 	}
 
 	/**

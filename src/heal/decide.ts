@@ -7,6 +7,7 @@ import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
 import {explainFailure, type ProbeResult, isTransientFailure, mayHaveQuorum} from './probe.ts';
 import {type HealSummary} from './ports.ts';
+import {times} from '../system/times.ts';
 
 export interface ObservedState {
 	/** Undefined while nothing is mounted. */
@@ -62,12 +63,6 @@ export interface ControllerDecision {
 	readonly fullVerdict: Verdict | undefined;
 }
 
-/**
- * Writers wait this long for a mount that is unresponsive, or that fails although a quorum is reachable. A partitioned
- * server blocks the client for 7 to 10 s, after which writes continue.
- */
-export const UNRESPONSIVE_GRACE_MS = 12_000;
-
 /** Decides the gate's state. Handles every combination of inputs, and closes the gate when in doubt (invariant P3). */
 export const decideGate = (observed: ObservedState): ControllerDecision => {
 	if (observed.stopping) return closeGate('refusing', 'unknown', [reasonFor.stopping()]);
@@ -87,7 +82,7 @@ export const decideGate = (observed: ObservedState): ControllerDecision => {
 			return decideFromView(observed, probe);
 		case 'silent': {
 			const shouldWait =
-				observed.switching !== undefined || observed.unresponsiveForMs < UNRESPONSIVE_GRACE_MS;
+				observed.switching !== undefined || observed.unresponsiveForMs < times.unresponsiveGraceMs;
 			const reasons = [
 				reasonFor.mountUnresponsive(Math.round(observed.unresponsiveForMs)),
 				...observed.problems,
@@ -109,7 +104,7 @@ export const decideGate = (observed: ObservedState): ControllerDecision => {
 			];
 			// A mount that has waited for a hung server can fail once as it drops that server (GLUSTER.md G6).
 			const shouldWait =
-				observed.failedForMs < UNRESPONSIVE_GRACE_MS && mayHaveQuorum(probe, observed.ownServer);
+				observed.failedForMs < times.unresponsiveGraceMs && mayHaveQuorum(probe, observed.ownServer);
 			return shouldWait
 				? closeGate('switching', 'unknown', reasons)
 				: closeOrHoldGate(observed, 'unknown', reasons);

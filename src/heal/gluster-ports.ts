@@ -70,6 +70,7 @@ import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
 import {type AddressFamily, findBrickLoopback} from '../gluster/address-family.ts';
 import {isAddress} from '../membership/address.ts';
+import {times} from '../system/times.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;
@@ -101,8 +102,6 @@ const clientLogPath = (logDirectory: string): string => path.join(logDirectory, 
 
 const listClientNames = ({servers}: ServerSet): string[] => servers.map(({uuid}) => clientName(uuid));
 
-/** A probe that takes longer marks the mount as unresponsive. */
-const PROBE_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
 /** Generous, because a failure rolls back a server set change, which a lost packet or slow DNS must not cause. */
 const CONNECT_LIMIT_MS = 10_000;
@@ -242,7 +241,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		const up = async (skipsRoot = false): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await probeBacking.call(skipsRoot ? 'readPolled' : 'read', [REPLICATE_META, META_MAX_BYTES], {
-					timeoutMs: PROBE_TIMEOUT_MS,
+					timeoutMs: times.probeTimeoutMs,
 				})
 			)?.toString('latin1');
 			const state = text === undefined ? undefined : parseReplicateState(text);

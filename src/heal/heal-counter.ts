@@ -5,13 +5,12 @@
  */
 import {type ServerSet} from '../membership/server-set.ts';
 import {type HealSummary} from './ports.ts';
+import {times} from '../system/times.ts';
 
 /** Minimum interval while heals are pending. The self-heal daemon sweeps as often. */
 const BUSY_INTERVAL_MS = 1000;
 /** Interval between two counts of zero, when there is no healing to slow down. */
 const CONFIRMING_MS = 250;
-/** Interval in the steady state. */
-const STEADY_INTERVAL_MS = 30_000;
 /** Counting takes at most 1/N of the time. */
 const COUNTING_SHARE = 4;
 /** Maximum interval while heals are pending. */
@@ -92,7 +91,7 @@ export class HealCounter {
 		this.#isOutdated = false;
 		this.#zeros = AGREEING_COUNTS;
 		this.#nonZeros = 0;
-		this.#nextAtMs = nowMs + STEADY_INTERVAL_MS;
+		this.#nextAtMs = nowMs + times.fallbackMs;
 	}
 
 	/** Makes the next count due now. The last result stays valid until then. */
@@ -178,8 +177,8 @@ export class HealCounter {
 		// An unreachable server cannot be healed until it returns, and its return triggers a new count.
 		const delayMs = delayAfterCount(tookMs, clean);
 		this.#backoffMs =
-			heals.unreachable > 0 ? Math.min(STEADY_INTERVAL_MS, Math.max(delayMs, 2 * this.#backoffMs)) : 0;
-		this.#nextAtMs = nowMs + (clean && isStable ? STEADY_INTERVAL_MS : Math.max(delayMs, this.#backoffMs));
+			heals.unreachable > 0 ? Math.min(times.fallbackMs, Math.max(delayMs, 2 * this.#backoffMs)) : 0;
+		this.#nextAtMs = nowMs + (clean && isStable ? times.fallbackMs : Math.max(delayMs, this.#backoffMs));
 		if (!isStable) return false;
 		const changed =
 			this.#result?.pending !== this.#last.pending ||

@@ -21,6 +21,7 @@ import {
 	type SetRecord,
 } from '../membership/marker.ts';
 import {type ServerSet} from '../membership/server-set.ts';
+import {times} from '../system/times.ts';
 
 /** The file operations that heal/ performs in a mount. */
 export type MetadataStore = Pick<
@@ -53,8 +54,6 @@ export const INTERNAL_METADATA = {
 	quarantine: '.hekafs/quarantine',
 } as const;
 
-/** For small reads and listings, which block the controller (invariant I8). */
-const PROBE_TIMEOUT_MS = 2000;
 /** For durable changes: several round trips and fsyncs on every server. */
 const CHANGE_TIMEOUT_MS = 10_000;
 
@@ -66,7 +65,7 @@ const READ_CALLS: ReadonlySet<string> = new Set<keyof MetadataStore>([
 
 /** Wraps a `Backing` so that reads get the probe deadline and writes a longer one. */
 export const createMetadataStore = (backing: Backing): MetadataStore =>
-	bindBackingCalls(backing, name => (READ_CALLS.has(name) ? PROBE_TIMEOUT_MS : CHANGE_TIMEOUT_MS));
+	bindBackingCalls(backing, name => (READ_CALLS.has(name) ? times.probeTimeoutMs : CHANGE_TIMEOUT_MS));
 
 /** No valid metadata file is this long. */
 const MAX_BYTES = 64 * 1024;

@@ -10,6 +10,7 @@ import {type MountView} from '../membership/verdict.ts';
 import {type Clock} from '../system/util/wait.ts';
 import {type GenerationMount} from './ports.ts';
 import {readStoredSet, confirmMissingMetadata} from './metadata.ts';
+import {times} from '../system/times.ts';
 
 /**
  * The result of a probe. `seen`: the mount responded. `silent`: it timed out, or a local directory failed. `failed`:
@@ -41,13 +42,6 @@ export const listConnected = (probe: ProbeResult | undefined): ReadonlySet<NodeU
 };
 
 /**
- * How long reads wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
- * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /"; observed in GlusterFS 10.3). A client that lost its only
- * brick reconnects after 3 s.
- */
-export const FAILURE_GRACE_MS = 5000;
-
-/**
  * Whether a mount that has failed can reach a quorum of bricks.
  * @param own This node, if its brick is running or about to be restarted.
  */
@@ -64,7 +58,7 @@ export const isTransientFailure = (
 	probe: ProbeResult | undefined,
 	failedForMs: number,
 	own: NodeUuid | undefined,
-): boolean => probe?.kind === 'failed' && failedForMs < FAILURE_GRACE_MS && mayHaveQuorum(probe, own);
+): boolean => probe?.kind === 'failed' && failedForMs < times.failureGraceMs && mayHaveQuorum(probe, own);
 
 /** Explains a failure that has lasted: which servers to start or, if all are up, what cannot be read. */
 export const explainFailure = ({set, reachable, problem}: Extract<ProbeResult, {kind: 'failed'}>): Reason => {
@@ -129,11 +123,6 @@ export class QuorumWatch {
 	}
 }
 
-/**
- * A brick that stays disconnected this long is stuck. Allows for the client's 3 s reconnect interval and a slow disk.
- */
-export const STUCK_AFTER_MS = 15_000;
-
 /** The part of `ControllerState` that `BrickWatch` reads. */
 interface BrickWatchInput {
 	readonly self: NodeUuid;
@@ -161,7 +150,7 @@ export class BrickWatch {
 			!probe.view.up.has(self);
 		const nowMs = ports.now();
 		this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined;
-		this.#isStuck = this.#missingSinceMs !== undefined && nowMs - this.#missingSinceMs >= STUCK_AFTER_MS;
+		this.#isStuck = this.#missingSinceMs !== undefined && nowMs - this.#missingSinceMs >= times.stuckMs;
 		if (this.#isStuck) this.#missingSinceMs = undefined;
 	}
 }

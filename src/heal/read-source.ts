@@ -5,26 +5,12 @@ import {hasQuorum} from '../membership/server-set.ts';
 import {type ProbeResult, isTransientFailure} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {localServerUuid} from './local-brick.ts';
+import {times} from '../system/times.ts';
 
 /**
- * How long reads wait for the first mount. It usually comes within this time, and the mirror may be stale after a
- * restart.
+ * How long a client's successful request outweighs a probe timeout. A success in this period is newer than the probe.
  */
-export const START_GRACE_MS = 5000;
-
-/**
- * How long a client's successful request outweighs a probe timeout. A probe times out after 2 s and the next starts
- * within 1 s, so a success in this period is newer than the probe.
- */
-export const RECENT_SUCCESS_MS = 3000;
-
-/**
- * How long reads wait for an unavailable mount that may still have a quorum. The mirror can lack other nodes' changes, and
- * the path of a write is looked up there too. The client drops a lost server after 3 to 4 s (GLUSTER.md G4), and a server
- * set change takes about as long. The limit is below the default read deadline, so that a node partitioned during a change does
- * not wait for its end.
- */
-export const STALE_MIRROR_WAIT_MS = 6000;
+export const RECENT_SUCCESS_MS = times.probeTimeoutMs + times.tickMs;
 
 export interface ReadSourceInput {
 	/** Undefined while nothing is mounted. */
@@ -46,15 +32,15 @@ export interface ReadSourceInput {
 /** Chooses the source of reads. Pure. */
 export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => {
 	const {probe, switching, runningForMs, mountFailed, respondedMsAgo = Infinity} = input;
-	if (probe === undefined) return mountFailed || runningForMs >= START_GRACE_MS ? 'mirror' : 'mount';
+	if (probe === undefined) return mountFailed || runningForMs >= times.startGraceMs ? 'mirror' : 'mount';
 	switch (probe.kind) {
 		case 'local':
 			return 'mount';
 		case 'silent':
 			if (respondedMsAgo < RECENT_SUCCESS_MS) return 'mount';
-			return input.unresponsiveForMs < STALE_MIRROR_WAIT_MS ? 'mount' : 'mirror';
+			return input.unresponsiveForMs < times.staleMirrorWaitMs ? 'mount' : 'mirror';
 		case 'failed':
-			if (switching) return input.unresponsiveForMs < STALE_MIRROR_WAIT_MS ? 'mount' : 'mirror';
+			if (switching) return input.unresponsiveForMs < times.staleMirrorWaitMs ? 'mount' : 'mirror';
 			return isTransientFailure(probe, input.unresponsiveForMs, input.ownServer) ? 'mount' : 'mirror';
 		case 'seen':
 			return hasQuorum(probe.view.mounted, probe.view.up) ? 'mount' : 'mirror';

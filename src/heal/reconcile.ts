@@ -30,6 +30,7 @@ import {
 	startServing,
 	describeArchive,
 } from './local-brick.ts';
+import {times} from '../system/times.ts';
 
 export type ReconcileAction =
 	| {readonly kind: 'none'}
@@ -81,9 +82,6 @@ export interface ReconcileInput {
 	readonly decision: ControllerDecision;
 }
 
-/** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
-export const REPLACE_UNRESPONSIVE_MS = 15_000;
-
 /** During a pending change the brick exports the new server set's name. An orphaned change is finalized. */
 const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
@@ -123,7 +121,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 		return {kind: 'restart-brick', set: target};
 	if (mounted === undefined) return {kind: 'adopt', set: target, why: 'nothing is mounted'};
 	if (!input.mountAlive) return {kind: 'adopt', set: target, why: 'the mount is gone'};
-	if (input.unresponsiveForMs > REPLACE_UNRESPONSIVE_MS)
+	if (input.unresponsiveForMs > times.stuckMs)
 		return {kind: 'adopt', set: target, why: 'the mount is unresponsive'};
 	const recorded =
 		input.decision.fullVerdict?.kind === 'disagreed' ? input.decision.fullVerdict.recorded : undefined;

@@ -25,6 +25,7 @@ import {
 import {type ControllerState} from './controller-state.ts';
 import {type GenerationMount} from './ports.ts';
 import {reportBrickFailure, localServerUuid, startBrick, startServing} from './local-brick.ts';
+import {times} from '../system/times.ts';
 
 /** A probe of a mount, with its verdict. */
 export interface ProbeVerdict {
@@ -109,8 +110,6 @@ export const toRecoveredState = (set: ServerSet, directory: string): NodeState =
 });
 
 const PROBE_INTERVAL_MS = 100;
-/** The GlusterFS client retries a connection every 3 s. */
-const CLIENT_RETRIES_MS = 4000;
 
 /**
  * Restores a mount after a loss of quorum by racing the current client against a new one. A new client connects at once, the
@@ -128,7 +127,7 @@ export const reconnect = async (node: ControllerState, set: ServerSet): Promise<
 	// With two servers, the surviving one holds this node's locks, and a new mount would have to release them first
 	// (ADR-0070).
 	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
-		await withTimeout(reconnected, CLIENT_RETRIES_MS, () => undefined, node.ports);
+		await withTimeout(reconnected, times.reconnectMs + times.tickMs, () => undefined, node.ports);
 	if (isCancelled()) return;
 	try {
 		const {mount, verdict, probe} = await mountAndVerify(node, set, cancel.signal);
@@ -187,11 +186,6 @@ const mountAndVerify = async (
 	}
 };
 
-/**
- * Timeout for verifying a new mount. Restarted bricks need a moment, and AFR waits 10 s for a server that does not
- * respond at all (afr_notify; observed in GlusterFS 10.3).
- */
-const VERIFY_LIMIT_MS = 25_000;
 const VERIFY_POLL_MS = 50;
 
 /**
@@ -205,7 +199,7 @@ export const waitUntilVerified = async (
 	shouldStop: (probe: ProbeResult) => boolean = () => false,
 ): Promise<ProbeVerdict> => {
 	const startMs = node.ports.now();
-	const deadline = startMs + VERIFY_LIMIT_MS;
+	const deadline = startMs + times.verifyMountMs;
 	for (;;) {
 		const probe = await probeMount(mount);
 		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');

@@ -7,6 +7,7 @@
  */
 import {steadyMs} from '../system/util/steady-clock.ts';
 import {type Generation} from './ids.ts';
+import {times} from '../system/times.ts';
 
 /** `refusing`: mutations fail with EROFS at once. `switching`: mutations wait a bounded time for `open`. */
 export type GateState = 'refusing' | 'switching' | 'open';
@@ -63,8 +64,7 @@ const SLOT_COUNT = SOCKETS + SOCKETS_MAX;
 /** Lists the sockets of a process by inode number, as `listSocketDescriptors` does. */
 type SocketLister = (pid: number) => ReadonlyMap<number, unknown> | undefined;
 
-/** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
-export const GATE_LEASE_MS = 5000;
+export const GATE_LEASE_MS = times.gateLeaseMs;
 
 /** Allocates the shared memory of a gate in the state `refusing`. */
 export const createGateBuffer = (): SharedArrayBuffer =>

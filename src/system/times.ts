@@ -1,6 +1,99 @@
-/** The times that several parts of hekafsd depend on, in ms. A protocol's own constants stay beside the protocol. */
+/**
+ * The times that several parts of hekafsd depend on, in ms. A few base values determine the others. A protocol's own
+ * constants stay beside the protocol.
+ */
+import {ok} from 'node:assert';
+
+/** GlusterFS' `ping-timeout`: a server whose process does not respond for this long counts as down. */
+const pingTimeoutMs = 4000;
+/** TCP_USER_TIMEOUT of all brick connections: the time to detect a partitioned or powered-off host (GLUSTER.md G4). */
+const lostHostMs = 3000;
+/** How often a GlusterFS client tries to reconnect. It has no option for this (GLUSTER.md G5). */
+const reconnectMs = 3000;
+/** How long a new mount waits for a server that does not respond at all (`afr_notify` in GlusterFS 10.3). */
+const firstConnectMs = 10_000;
+/** The interval between the control loop's ticks on a healthy node. */
+const tickMs = 1000;
+/** A probe of the mount that takes longer marks the mount as unresponsive. */
+const probeTimeoutMs = 2000;
+/** A node without users runs background work this many times less often. */
+export const IDLE_FACTOR = 3;
+
+/** Sending anything restarts the ping timer (`rpc-clnt-ping`), so it needs up to two periods. */
+const hungServerMs = 2 * pingTimeoutMs;
+const unresponsiveGraceMs = hungServerMs + 2 * probeTimeoutMs;
+const stuckMs = unresponsiveGraceMs + reconnectMs;
 
 export const times = {
+	pingTimeoutMs,
+	lostHostMs,
+	reconnectMs,
+	tickMs,
+	probeTimeoutMs,
 	/** How often a job that events wake runs without one. */
 	fallbackMs: 30_000,
+	/** The interval between ticks while a node is not healthy. */
+	busyTickMs: tickMs / 2,
+	/** The interval between the probes of a healthy node without users. */
+	idleProbeMs: IDLE_FACTOR * tickMs,
+	/** An open gate reads as `switching` after this long without renewal. */
+	gateLeaseMs: 5000,
+	/** Writers wait this long for a mount that is unresponsive, or that fails although a quorum is reachable. */
+	unresponsiveGraceMs,
+	/** A mount that is unresponsive this long is replaced, and a brick that stays disconnected is restarted. */
+	stuckMs,
+	/** The timeout for verifying a new mount, whose bricks may be restarting. */
+	verifyMountMs: firstConnectMs + stuckMs,
+	/**
+	 * How long reads wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
+	 * GlusterFS 10.3 fails the whole mount for up to 1.5 s ("no read subvols for /"), and a client that has lost its only
+	 * brick has to reconnect.
+	 */
+	failureGraceMs: reconnectMs + probeTimeoutMs,
+	/** How long reads wait for the first mount. It usually comes within this time, and the mirror may be stale. */
+	startGraceMs: 5000,
+	/**
+	 * How long reads wait for an unavailable mount that may still have a quorum: until the client has dropped a lost host
+	 * and a probe has shown that. A server set change takes about as long. The mirror can lack other nodes' changes, and
+	 * the path of a write is looked up there too.
+	 */
+	staleMirrorWaitMs: lostHostMs + probeTimeoutMs + tickMs,
 } as const;
+
+ok(times.idleProbeMs + probeTimeoutMs <= times.gateLeaseMs, 'one slow probe would close the gate (P6)');
+ok(lostHostMs + tickMs <= pingTimeoutMs, 'a lost host would be detected no sooner than a hung server (G4)');
+ok(times.failureGraceMs <= unresponsiveGraceMs, 'writes would fail while reads still wait (P6)');
+ok(times.staleMirrorWaitMs <= unresponsiveGraceMs, 'reads would wait behind a refusing gate (P4)');
+ok(pingTimeoutMs % 1000 === 0 && lostHostMs % 1000 === 0, 'GlusterFS takes whole seconds');
+
+/** The user's settings that the guarantees depend on. */
+interface Timeouts {
+	readonly writeWaitMs: number;
+	readonly deadlineMs: number;
+	readonly deadlines: {readonly readsMs?: number | undefined; readonly writesMs?: number | undefined};
+}
+
+/** Returns a warning for each setting that is too short for a guarantee. Failing sooner is a legitimate choice. */
+export const checkTimeouts = ({writeWaitMs, deadlineMs, deadlines}: Timeouts): readonly string[] => {
+	const {readsMs, writesMs} = deadlines;
+	const check = (flag: string, ms: number, neededMs: number, effect: string): readonly string[] =>
+		ms >= neededMs ? [] : [`with ${flag} ${ms / 1000}, ${effect}; that needs at least ${neededMs / 1000}`];
+	const writesFail = 'writes may not survive a hung config server (guarantee P6)';
+	return [
+		// The wait begins when a probe times out, and ends with the first probe after the client has dropped the server.
+		...check('--write-wait', writeWaitMs, hungServerMs - probeTimeoutMs + tickMs, writesFail),
+		...check(
+			writesMs === undefined ? '--deadline' : '--write-deadline',
+			writesMs ?? deadlineMs,
+			hungServerMs + tickMs,
+			writesFail,
+		),
+		// The switch to the mirror follows the first probe that ends after the wait.
+		...check(
+			readsMs === undefined ? '--deadline' : '--read-deadline',
+			readsMs ?? deadlineMs,
+			times.staleMirrorWaitMs + probeTimeoutMs + tickMs,
+			'reads may not continue from the mirror in time when quorum is lost (guarantee P4)',
+		),
+	];
+};

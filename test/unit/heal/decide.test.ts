@@ -1,12 +1,13 @@
 import test from 'ava';
-import {decideGate, type ObservedState, UNRESPONSIVE_GRACE_MS} from '../../../src/heal/decide.ts';
-import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
+import {decideGate, type ObservedState} from '../../../src/heal/decide.ts';
+import {type ProbeResult} from '../../../src/heal/probe.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type MarkerRead} from '../../../src/membership/marker.ts';
 import {machineReasonFor} from '../../../src/cluster/identity/reasons.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, OTHER_FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';
+import {times} from '../../../src/system/times.ts';
 
 const SET = setOf(3, 1, 2, 3);
 const makeMarkers = (set: ServerSet): readonly MarkerRead[] =>
@@ -32,7 +33,7 @@ const CLEAN = {pending: 0, splitBrain: 0, unreachable: 0};
 const observed = (over: Partial<ObservedState>): ObservedState => ({
 	probe: probeWith([1, 2, 3]),
 	unresponsiveForMs: 0,
-	failedForMs: FAILURE_GRACE_MS,
+	failedForMs: times.failureGraceMs,
 	ownServer: undefined,
 	switching: undefined,
 	stopping: false,
@@ -110,7 +111,7 @@ test('closes the gate for two filesystems, regardless of the probe', t => {
 test('makes writers wait for an unresponsive mount, then refuses them', t => {
 	t.is(decideGate(observed({probe: {kind: 'silent'}, unresponsiveForMs: 100})).gate, 'switching');
 	t.is(
-		decideGate(observed({probe: {kind: 'silent'}, unresponsiveForMs: UNRESPONSIVE_GRACE_MS})).gate,
+		decideGate(observed({probe: {kind: 'silent'}, unresponsiveForMs: times.unresponsiveGraceMs})).gate,
 		'refusing',
 	);
 });
@@ -125,9 +126,12 @@ test('distinguishes lost quorum from unreadable markers by the reachable servers
 	t.deepEqual(codes({probe: failed([2])}), ['no-quorum']);
 	t.deepEqual(codes({probe: failed([1, 2, 3])}), ['markers-unreadable']);
 	t.is(decideGate(observed({probe: failed([])})).gate, 'refusing');
-	t.is(decideGate(observed({probe: failed([1, 2, 3]), failedForMs: UNRESPONSIVE_GRACE_MS})).gate, 'refusing');
 	t.is(
-		decideGate(observed({probe: failed([1, 2]), failedForMs: UNRESPONSIVE_GRACE_MS - 1})).gate,
+		decideGate(observed({probe: failed([1, 2, 3]), failedForMs: times.unresponsiveGraceMs})).gate,
+		'refusing',
+	);
+	t.is(
+		decideGate(observed({probe: failed([1, 2]), failedForMs: times.unresponsiveGraceMs - 1})).gate,
 		'switching',
 		'the client has just dropped a server that hung',
 	);

@@ -1,17 +1,12 @@
 /** Tests single probes, and the detection of a returning quorum and of a stuck brick. */
 import test from 'ava';
 import {type GenerationMount} from '../../../src/heal/ports.ts';
-import {
-	BrickWatch,
-	type ProbeResult,
-	probeMount,
-	QuorumWatch,
-	STUCK_AFTER_MS,
-} from '../../../src/heal/probe.ts';
+import {BrickWatch, type ProbeResult, probeMount, QuorumWatch} from '../../../src/heal/probe.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {runImmediately, memoryStore, buildSetTree, noBacking} from '../../support/memory-store.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
 import {generationOf} from '../../support/sets.ts';
+import {times} from '../../../src/system/times.ts';
 
 const SET = setOf(3, 1, 2, 3);
 const failed = (...reachable: readonly number[]): ProbeResult => ({
@@ -91,20 +86,20 @@ test('reports a brick as stuck after it stays disconnected, then restarts the ti
 		return watch.isStuck;
 	};
 	t.false(tick(probeWith(2, 3)));
-	nowMs = STUCK_AFTER_MS - 1;
+	nowMs = times.stuckMs - 1;
 	t.false(tick(probeWith(2, 3)));
 	nowMs++;
 	t.true(tick(probeWith(2, 3)));
 	t.false(tick(probeWith(2, 3)));
-	nowMs += STUCK_AFTER_MS - 1;
+	nowMs += times.stuckMs - 1;
 	t.false(tick(probeWith(1, 2, 3)), 'it is back');
 	nowMs += 1;
 	t.false(tick(probeWith(2, 3)));
-	nowMs += STUCK_AFTER_MS;
+	nowMs += times.stuckMs;
 	t.false(tick({kind: 'silent'}), 'no evidence without a response');
 	t.false(tick(undefined));
 	t.false(tick(probeWith(2, 3)));
-	nowMs += STUCK_AFTER_MS;
+	nowMs += times.stuckMs;
 	t.false(tick(probeWith(2, 3), true), 'it is stopped on purpose');
 });
 

@@ -1,13 +1,9 @@
 /** Tests the choice of the read source for each probe result. */
 import test from 'ava';
-import {FAILURE_GRACE_MS, type ProbeResult} from '../../../src/heal/probe.ts';
-import {
-	type ReadSourceInput,
-	RECENT_SUCCESS_MS,
-	STALE_MIRROR_WAIT_MS,
-	chooseReadSource,
-} from '../../../src/heal/read-source.ts';
+import {type ProbeResult} from '../../../src/heal/probe.ts';
+import {type ReadSourceInput, RECENT_SUCCESS_MS, chooseReadSource} from '../../../src/heal/read-source.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
+import {times} from '../../../src/system/times.ts';
 
 const LATE_MS = 60_000;
 const SET = setOf(3, 1, 2, 3);
@@ -26,12 +22,12 @@ test('falls back to the mirror for an unavailable mount, after a bounded wait du
 	t.is(chooseReadSource({...input, probe: {kind: 'local'}}), 'mount');
 	t.is(chooseReadSource({...input, probe: NO_QUORUM}), 'mirror');
 	t.is(chooseReadSource({...input, probe: NO_QUORUM, switching: true}), 'mount');
-	const long = {...input, unresponsiveForMs: STALE_MIRROR_WAIT_MS};
+	const long = {...input, unresponsiveForMs: times.staleMirrorWaitMs};
 	t.is(chooseReadSource({...long, probe: NO_QUORUM, switching: true}), 'mirror');
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: STALE_MIRROR_WAIT_MS};
+	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: times.staleMirrorWaitMs};
 	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
 	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
 	t.is(chooseReadSource({...answered, probe: NO_QUORUM}), 'mirror');
@@ -40,7 +36,7 @@ test('stays on a mount that has just served a write, even if the last probe time
 test('waits for a mount that may still have a quorum', t => {
 	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mount');
 	t.is(
-		chooseReadSource({...input, unresponsiveForMs: STALE_MIRROR_WAIT_MS, probe: {kind: 'silent'}}),
+		chooseReadSource({...input, unresponsiveForMs: times.staleMirrorWaitMs, probe: {kind: 'silent'}}),
 		'mirror',
 	);
 	// A failing mount is waited for only if the failure is usually transient.
@@ -56,7 +52,7 @@ test('waits for a mount that may still have a quorum', t => {
 		chooseReadSource({...input, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
 		'mount',
 	);
-	t.is(chooseReadSource({...input, unresponsiveForMs: FAILURE_GRACE_MS, probe: failed}), 'mirror');
+	t.is(chooseReadSource({...input, unresponsiveForMs: times.failureGraceMs, probe: failed}), 'mirror');
 });
 
 test('uses the mirror at startup once mounting fails or takes several seconds', t => {

@@ -1,15 +1,11 @@
 import test from 'ava';
-import {
-	chooseAction,
-	type ReconcileInput,
-	describeAction,
-	REPLACE_UNRESPONSIVE_MS,
-} from '../../../src/heal/reconcile.ts';
+import {chooseAction, type ReconcileInput, describeAction} from '../../../src/heal/reconcile.ts';
 import {toRetiredState} from '../../../src/heal/switch-mount.ts';
 import {type ControllerDecision} from '../../../src/heal/decide.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
 import {computeSetId} from '../../../src/membership/server-set.ts';
 import {FILESYSTEM, setOf, uuidOf} from '../../support/sample-set.ts';
+import {times} from '../../../src/system/times.ts';
 
 const SET = setOf(3, 1, 2, 3);
 const makeState = (over: Partial<NodeState> = {}): NodeState => ({
@@ -137,8 +133,8 @@ test('learns the set from its peers on a node without a brick', t => {
 test('replaces a mount that is gone, long unresponsive, or of an older epoch', t => {
 	t.is(kind({mounted: undefined}), 'adopt');
 	t.is(kind({mountAlive: false}), 'adopt');
-	t.is(kind({unresponsiveForMs: REPLACE_UNRESPONSIVE_MS}), 'none');
-	t.is(kind({unresponsiveForMs: REPLACE_UNRESPONSIVE_MS + 1}), 'adopt');
+	t.is(kind({unresponsiveForMs: times.stuckMs}), 'none');
+	t.is(kind({unresponsiveForMs: times.stuckMs + 1}), 'adopt');
 	t.is(kind({mounted: setOf(2, 1, 2)}), 'adopt');
 });
 
