@@ -12,7 +12,7 @@ import {type Reason} from '../membership/reason.ts';
 import {type WriteQuorum} from '../membership/replica-status.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {sleep, withTimeout} from '../system/util/wait.ts';
-import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
+import {BrickWatch, mayHaveQuorum, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
 import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
@@ -64,6 +64,8 @@ export class Controller {
 	#cancelTick: () => void = () => undefined;
 	/** Cancels the fallback to the mirror that is due if nothing is mounted soon after the start. */
 	#cancelMirrorFallback: () => void = () => undefined;
+	/** Until when writes may wait for the first mount; -Infinity once an attempt has ended. */
+	#startingUntilMs = -Infinity;
 	#runningTick: Promise<void> | undefined;
 	#tickAgain = false;
 	#stopping = false;
@@ -148,6 +150,7 @@ export class Controller {
 		const {node} = this.#options;
 		// The first tick may wait long for a mount, but reads must not (invariant P4).
 		this.#readSource.begin();
+		this.#startingUntilMs = node.ports.now() + times.verifyMountMs;
 		this.#cancelMirrorFallback = node.ports.after(times.startGraceMs + TIMER_EARLY_MS, () => {
 			if (!this.#stopping && node.current === undefined) this.#updateGate();
 		});
@@ -410,6 +413,7 @@ export class Controller {
 			unhealed: this.#decision.unhealed,
 			othersInSync: this.#decision.othersInSync,
 			noSpace: this.#decision.noSpace,
+			isStarting: this.#decision.gate === 'switching' && this.#expectsFirstMount,
 			sockets: this.#decision.unhealed ? this.#sockets : undefined,
 		});
 		if (changed || isHeld) {
@@ -454,6 +458,7 @@ export class Controller {
 		const run = async (): Promise<void> => runAction(node, action);
 		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
 		this.#trackServers();
+		if (node.current !== undefined || node.problems.has('mount')) this.#startingUntilMs = -Infinity;
 		this.#awaitsServerCount = (isFollowing || isJoiningHealthy) && !node.ports.overlay.hasLocks();
 		if (node.problems.has('mount') || node.problems.has('brick'))
 			this.#retryAtMs = node.ports.now() + RETRY_MS;
@@ -508,6 +513,20 @@ export class Controller {
 		this.#awaitsServerCount = false;
 	}
 
+	/** Whether this node is still making its first mount, and nothing shows that a quorum is unreachable. */
+	get #expectsFirstMount(): boolean {
+		const {node, clusterView} = this.#options;
+		const {current, state, trialProbe} = node;
+		if (current !== undefined || state === undefined || node.ports.now() >= this.#startingUntilMs)
+			return false;
+		const own = localServerUuid(node);
+		if (trialProbe?.kind === 'failed') return mayHaveQuorum(trialProbe, own);
+		// A new mount is unresponsive while it waits for a server that is down, so only the polls show the others.
+		const {polled, sets, bricksDown} = clusterView();
+		const reporting = sets.map(each => each.node).filter(uuid => !bricksDown.has(uuid));
+		return !polled || mayHaveQuorum({set: state.set, reachable: new Set(reporting)}, own);
+	}
+
 	#explainNotMounted(): Reason {
 		const {node, clusterView} = this.#options;
 		const {polled, sets, members, hints, nearbyCluster, joined = 0} = clusterView();
@@ -555,7 +574,9 @@ export class Controller {
 				...(node.space?.level === 'full' ? [node.self] : []),
 			]),
 			notMounted,
-			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),
+			mounting:
+				this.#expectsFirstMount ||
+				(this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting')),
 			heals: this.#heals.heals,
 			lagging: this.#options.writeQuorum === 'connected' ? [] : this.quorum.lagging,
 		};

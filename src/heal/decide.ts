@@ -38,7 +38,7 @@ export interface ObservedState {
 	readonly movedServers?: ReadonlyMap<NodeUuid, Reason> | undefined;
 	/** Why nothing is mounted. */
 	readonly notMounted: Reason;
-	/** Whether this node has just started and is still mounting. File operations wait for that. */
+	/** Whether this node has just started and is still mounting. Writes wait for that. */
 	readonly mounting: boolean;
 	/** Undefined while unknown. */
 	readonly heals: HealSummary | undefined;

@@ -46,7 +46,7 @@ export const listConnected = (probe: ProbeResult | undefined): ReadonlySet<NodeU
  * @param own This node, if its brick is running or about to be restarted.
  */
 export const mayHaveQuorum = (
-	{set, reachable}: Extract<ProbeResult, {kind: 'failed'}>,
+	{set, reachable}: {readonly set: ServerSet; readonly reachable: ReadonlySet<NodeUuid>},
 	own: NodeUuid | undefined,
 ): boolean => hasQuorum(set, own === undefined ? reachable : new Set([...reachable, own]));
 

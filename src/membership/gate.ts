@@ -30,6 +30,11 @@ export interface GateView {
 	/** Whether an open gate admits no new data, because no quorum of the servers has space. Default: false. */
 	readonly noSpace?: boolean | undefined;
 	/**
+	 * Whether a `switching` gate awaits the node's first mount. Each mutation then waits its own time, since much of the
+	 * shared one would pass before the filesystem could be used. Default: false.
+	 */
+	readonly isStarting?: boolean | undefined;
+	/**
 	 * The GlusterFS client's connected sockets, by inode number, from before the probe that has opened the gate. Set while
 	 * the loss of a brick could leave no healed quorum, so that no write gets in before the next probe (invariant P20).
 	 */
@@ -56,8 +61,9 @@ const OVERSIZED_XATTRS = 11;
 const SYNC_EPOCH = 12;
 const LAPSES = 13;
 const CLIENT_PID = 14;
+const STARTING = 15;
 /** The first of `SOCKETS_MAX` slots; unused ones are 0. */
-const SOCKETS = 15;
+const SOCKETS = 16;
 const SOCKETS_MAX = 16;
 const SLOT_COUNT = SOCKETS + SOCKETS_MAX;
 
@@ -151,10 +157,13 @@ export class GateReader {
 	 * in flight *before* the state is read, so the main thread cannot miss it when it closes the gate and drains
 	 * (invariant P1).
 	 * @param waitMs How long to wait, counted from the start of the `switching` state. The kernel serializes the
-	 *   mutations of a directory, so separate timeouts would add up (invariant P5).
+	 *   mutations of a directory, so separate timeouts would add up (invariant P5). `GateView.isStarting` is the
+	 *   exception.
+	 * @param shouldStop Ends the wait. Called after each change, and after each decision while the node is starting.
 	 * @returns The generation in which the mutation is admitted, after which the caller must call `exit`; 0 if refused.
 	 */
-	enter(waitMs: number): number {
+	enter(waitMs: number, shouldStop?: () => boolean): number {
+		let ownSinceMs: number | undefined;
 		for (;;) {
 			const changes = Atomics.load(this.slots, CHANGES);
 			this.#closeIfDisconnected();
@@ -164,8 +173,9 @@ export class GateReader {
 			this.exit();
 			// Stored as `open`: the lease has run out.
 			const since = this.#readStoredState() === 'open' ? LEASE_UNTIL : SWITCHING_SINCE;
-			const remainingMs = (Atomics.load(this.slots, since) + waitMs - this.#now()) | 0;
-			if (state === 'refusing' || remainingMs <= 0) return 0;
+			if (Atomics.load(this.slots, STARTING) === 1) ownSinceMs ??= this.#now();
+			const remainingMs = ((ownSinceMs ?? Atomics.load(this.slots, since)) + waitMs - this.#now()) | 0;
+			if (state === 'refusing' || remainingMs <= 0 || shouldStop?.() === true) return 0;
 			Atomics.wait(this.slots, CHANGES, changes, remainingMs);
 		}
 	}
@@ -217,6 +227,9 @@ export class Gate extends GateReader {
 		const isInSync = view.state === 'open' && (!view.unhealed || view.othersInSync === true);
 		const isSamePeriod = this.syncEpoch !== 0 && before.unhealed === view.unhealed;
 		Atomics.store(this.slots, SYNC_EPOCH, isInSync ? syncEpoch + Number(!isSamePeriod) : -syncEpoch);
+		// The shared wait begins when the start ends.
+		if (Atomics.load(this.slots, STARTING) === 1) this.restartWait();
+		Atomics.store(this.slots, STARTING, view.isStarting === true ? 1 : 0);
 		// Leave `open` first and enter it last, so that no reader sees `open` with the wrong generation.
 		if (view.state === 'switching' && Atomics.load(this.slots, STATE) !== STATES.indexOf('switching'))
 			Atomics.store(this.slots, SWITCHING_SINCE, this.#clock());
@@ -238,7 +251,7 @@ export class Gate extends GateReader {
 			before.degraded !== view.degraded ||
 			before.noSpace !== (view.noSpace === true);
 		// A mutation may have closed the gate during this call, and then waits for it to open.
-		if (changed || view.sockets !== undefined) {
+		if (changed || view.sockets !== undefined || view.isStarting === true) {
 			Atomics.add(this.slots, CHANGES, 1);
 			Atomics.notify(this.slots, CHANGES);
 		}

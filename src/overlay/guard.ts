@@ -302,7 +302,7 @@ export class Guard {
 			if (generation === 0) {
 				if (waited || this.nothingMounted) return ENOTCONN;
 				waited = true;
-				this.awaitSwitch();
+				this.awaitSwitch(() => mirrorSerial(this.#root.generation) !== 0);
 				continue;
 			}
 			if (mirrorSerial(generation) !== 0) return USE_MIRROR;
@@ -321,10 +321,11 @@ export class Guard {
 
 	/**
 	 * Blocks while the gate is `switching`, for at most `waitMs`.
+	 * @param shouldStop See `GateReader.enter`.
 	 * @returns Whether the switch has finished.
 	 */
-	awaitSwitch(): boolean {
-		if (this.#gate.enter(this.waitMs) !== 0) this.#gate.exit();
+	awaitSwitch(shouldStop?: () => boolean): boolean {
+		if (this.#gate.enter(this.waitMs, shouldStop) !== 0) this.#gate.exit();
 		return this.#gate.state !== 'switching';
 	}
 

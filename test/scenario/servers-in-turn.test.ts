@@ -1,5 +1,6 @@
 /** Simulation: servers fail in turn, before the heal of the previous one has ended (invariant P20). */
 import test from 'ava';
+import {times} from '../../src/system/times.ts';
 import {countBlamedPaths} from '../support/memory-bricks.ts';
 import {uuidOf} from '../support/sets.ts';
 import {SimulatedRun} from '../support/simulated-run.ts';
@@ -110,3 +111,25 @@ test('a record voids no blame that a server has gained after its return', async 
 	await run.advance(NOTICE_MS);
 	t.deepEqual(cluster.daemon(CLIENT).overlay!.client.read('once'), {kind: 'file', data: 'acknowledged'});
 });
+
+for (const hasQuorum of [true, false])
+	test(`during a slow first mount, reads use the mirror and writes ${hasQuorum ? 'wait for a reachable quorum' : 'are refused without quorum'}`, async t => {
+		const run = await leaveUnhealed(({cluster}) => {
+			if (!hasQuorum) cluster.powerOff(2);
+		});
+		const daemon = run.cluster.daemon(3);
+		const {mounts, overlay} = daemon.node.ports;
+		const mount = mounts.mount.bind(mounts);
+		mounts.mount = async set => {
+			await new Promise<void>(resolve => void daemon.after(2 * times.startGraceMs, resolve));
+			return mount(set);
+		};
+		let usesMirror = false;
+		Object.assign(overlay, {serveMirror: () => (usesMirror = true)});
+		await run.advance(1.9 * times.startGraceMs);
+		t.true(usesMirror);
+		t.is(daemon.gate.state, hasQuorum ? 'switching' : 'refusing');
+		let waits = false;
+		daemon.gate.enter(times.tickMs, () => (waits = true));
+		t.is(waits, hasQuorum, 'the wait is not counted from the start of the daemon');
+	});

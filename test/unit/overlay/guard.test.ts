@@ -551,3 +551,20 @@ test('attempts a mutation only once it is announced, and refuses it with EROFS i
 	t.is(guard.mutate(run, idempotent), Errno.EROFS);
 	t.deepEqual([steps, gate.inFlight], [[], 0]);
 });
+
+test('a read that waits for the first mount continues from the mirror while mutations still wait', t => {
+	const {gate, root, guard, pass} = setUp(20_000);
+	gate.set({...gate.view(), state: 'switching', isStarting: true});
+	pass(60_000);
+	const enter = gate.enter.bind(gate);
+	gate.enter = (...args) => {
+		root.attach(mirrorGeneration(1), Buffer.alloc(STATX_SIZE), false);
+		return enter(...args);
+	};
+	const startMs = performance.now();
+	t.is(
+		guard.read(() => 0),
+		USE_MIRROR,
+	);
+	t.true(performance.now() - startMs < guard.waitMs);
+});
