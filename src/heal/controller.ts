@@ -94,7 +94,10 @@ export class Controller {
 		this.#options = options;
 		this.#readSource = new ReadSourceSelector(options.node);
 		this.#heals = new HealCounter(options.repair);
-		this.quorum = new HealedQuorum(options.node);
+		this.quorum = new HealedQuorum(options.node, () => {
+			this.#heals.expedite();
+			this.#startTick();
+		});
 		options.node.onMountChange = () => {
 			this.#heals.invalidate(); // A count from another set means nothing.
 			this.#sockets = undefined;
@@ -234,6 +237,7 @@ export class Controller {
 	/** Closes the gate permanently and waits for the running tick. */
 	async stop(): Promise<void> {
 		this.#stopping = true;
+		this.quorum.stop();
 		this.#cancelTick();
 		this.#cancelMirrorFallback();
 		this.#updateGate();
@@ -424,7 +428,7 @@ export class Controller {
 		}
 		onDecision(this.#decision);
 		if (changed || isHeld) node.gateChanged.emit();
-		if (!this.#stopping) void this.#pollReplicas();
+		this.quorum.pollIfDue();
 	}
 
 	async #reconcile(): Promise<void> {
@@ -489,12 +493,6 @@ export class Controller {
 			trustsServers && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
 		const changed = await this.#heals.countIfDue(() => ports.now(), set, count);
 		if (changed) this.requestTick();
-	}
-
-	async #pollReplicas(): Promise<void> {
-		if (!(await this.quorum.pollIfDue())) return;
-		this.#heals.expedite();
-		this.#startTick();
 	}
 
 	/** Whether this node is connected to all servers of the set, and they report it as healthy. */

@@ -1,5 +1,6 @@
 /** Tracks on every node whether the connected bricks that are fully healed form a quorum (invariant P20). */
-import {describeErrorInline, getErrorCode} from '../system/errors.ts';
+import {getErrorCode} from '../system/errors.ts';
+import {type Task} from '../system/util/tasks.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {isSameServers, judgeReplicas} from '../membership/replica-status.ts';
 import {computeSetId} from '../membership/server-set.ts';
@@ -7,6 +8,12 @@ import {type ControllerState} from './controller-state.ts';
 import {isClean} from './heal-counter.ts';
 import {type HealSummary} from './ports.ts';
 import {type Connections, type ReplicaAnswer, ReplicaSynchronizer} from './replica-sync.ts';
+import {times} from '../system/times.ts';
+
+/** While writes wait, polls are at least this far apart for each node of the cluster, since all of them poll. */
+const POLL_PER_NODE_MS = 10;
+/** They back off, so that they add at most this share to the time since the last step. */
+const POLL_DELAY_SHARE = 1 / 8;
 
 /**
  * Whether the rule applies. It needs no enforcement while all servers are connected, or a single one is a quorum. With
@@ -26,12 +33,40 @@ export class HealedQuorum {
 	#heals: HealSummary | undefined;
 	#healed: ReadonlySet<NodeUuid> = new Set();
 	#isSettled = false;
-	#isPolling = false;
-	#problem = '';
+	/** The last answers, and when they or the connections last changed. */
+	#progress = {answers: '', atMs: 0};
+	readonly #task: Task;
 
-	constructor(node: ControllerState) {
+	/** @param onChange Called when a poll has changed `lagging`. */
+	constructor(node: ControllerState, onChange: () => void) {
 		this.#node = node;
 		this.replica = new ReplicaSynchronizer(node);
+		const schedule = {atLeastEveryMs: () => this.#pollDelayMs};
+		this.#task = node.tasks.run('synchronize the connected bricks', schedule, async () => {
+			const connections = this.#connections;
+			if (connections === undefined || this.#isSettled || node.changing) return;
+			const before = this.lagging.length;
+			try {
+				this.#isSettled = (await this.#poll(connections)) && connections === this.#connections;
+			} finally {
+				if (this.lagging.length !== before) onChange();
+			}
+		});
+	}
+
+	/** Prevents further polls. A running one is not awaited, because it may be blocked on the brick's disk. */
+	stop(): void {
+		void this.#task.stop();
+	}
+
+	/** The steps follow each other quickly while writes wait for them. Otherwise the control loop's ticks suffice. */
+	get #pollDelayMs(): number {
+		const {clusterSize, ports} = this.#node;
+		const delayMs = Math.max(
+			POLL_PER_NODE_MS * clusterSize,
+			POLL_DELAY_SHARE * (ports.now() - this.#progress.atMs),
+		);
+		return !this.#isSettled && this.lagging.length > 0 && delayMs < times.busyTickMs ? delayMs : Infinity;
 	}
 
 	/** The connected servers that may lack changes, if the others are no quorum; otherwise none. */
@@ -64,6 +99,7 @@ export class HealedQuorum {
 			this.#connections = {set, up, isBrickHeld};
 			this.#healed = new Set([...this.#healed].filter(uuid => isSameSet && up.has(uuid)));
 			this.#isSettled = false;
+			this.#progress = {answers: '', atMs: this.#node.ports.now()};
 		}
 		if (heals !== this.#heals && (heals?.pending ?? 0) > 0) this.#isSettled = false;
 		this.#heals = heals;
@@ -73,28 +109,10 @@ export class HealedQuorum {
 		else if (heals.pending + heals.splitBrain > 0 && this.#healed.size === up.size) this.#healed = new Set();
 	}
 
-	/**
-	 * Polls the connected servers and runs this server's part, unless all is settled or a poll is running. Never rejects.
-	 * @returns Whether `lagging` has changed.
-	 */
-	async pollIfDue(): Promise<boolean> {
-		const connections = this.#connections;
+	/** Soon polls the connected servers and runs this server's part, unless all is settled. */
+	pollIfDue(): void {
 		if (this.#node.changing) this.#isSettled = false;
-		if (connections === undefined || this.#isSettled || this.#isPolling || this.#node.changing) return false;
-		const before = this.lagging.length;
-		this.#isPolling = true;
-		try {
-			const isSettled = await this.#poll(connections);
-			this.#isSettled = isSettled && connections === this.#connections;
-			this.#problem = '';
-		} catch (error) {
-			const problem = `heal: cannot synchronize the connected bricks: ${describeErrorInline(error)}`;
-			if (problem !== this.#problem) this.#node.ports.log(problem);
-			this.#problem = problem;
-		} finally {
-			this.#isPolling = false;
-		}
-		return this.lagging.length !== before;
+		else if (this.#connections !== undefined && !this.#isSettled) this.#task.wake();
 	}
 
 	/** Returns whether nothing is left to do until the connections change. */
@@ -109,6 +127,8 @@ export class HealedQuorum {
 		if (!isTwoOfThree(connections)) return true;
 		const answers = await ask();
 		if (connections !== this.#connections) return false;
+		const text = JSON.stringify(answers);
+		if (text !== this.#progress.answers) this.#progress = {answers: text, atMs: this.#node.ports.now()};
 		const statuses = answers.filter(answer => typeof answer === 'object');
 		const {lagging, isComplete} = judgeReplicas(statuses, up, set.servers.length);
 		// A server of version 0.4.0, or one whose hekafsd is down, shows only in the count.

@@ -133,3 +133,15 @@ for (const hasQuorum of [true, false])
 		daemon.gate.enter(times.tickMs, () => (waits = true));
 		t.is(waits, hasQuorum, 'the wait is not counted from the start of the daemon');
 	});
+
+test('writes resume within a tick of the end of the heal', async t => {
+	const run = await leaveUnhealed();
+	const {cluster} = run;
+	await run.advance(NOTICE_MS, () => countBlamedPaths(cluster.machine(2).brick!.disk, [uuidOf(3)]) === 0);
+	t.is(cluster.daemon(3).gate.state, 'switching');
+	await run.advance(times.busyTickMs);
+	t.deepEqual(
+		[2, 3, CLIENT].map(node => cluster.daemon(node).gate.state),
+		['open', 'open', 'open'],
+	);
+});
