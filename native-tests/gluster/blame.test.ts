@@ -4,7 +4,7 @@
 import {linkSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
-import {countBlame, findBlamed, readBlame, snapshotBlame} from '../../src/gluster/blame.ts';
+import {countBlame, findBlamed, readBlame, snapshotBlame, unblockSymlinks} from '../../src/gluster/blame.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../../src/gluster/heal-index.ts';
 import {cstring} from '../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../src/system/posix/xattr.ts';
@@ -130,4 +130,25 @@ nativeTest(['root'], 'a snapshot drops only the blame that has not changed since
 	t.is(await drop(['cfs-b']), 1);
 	t.is((await readBlame(join(brick.root, 'unchanged'), ['cfs-b'])).size, 0);
 	t.is(await countBlame(brick.root, ['cfs-b']), 2);
+});
+
+nativeTest(['root'], 'drops the blame only of unchanged symbolic links that the server lacks', async t => {
+	using brick = new BrickFiles();
+	const names = ['missing', 'present', 'being-healed', 'file'];
+	for (const [n, name] of names.entries()) {
+		if (name === 'file') writeFileSync(join(brick.root, name), '');
+		else symlinkSync('nowhere', join(brick.root, name));
+		linkSync(join(brick.root, name), brick.handle(n));
+		brick.listInIndex(n);
+		brick.blame(name);
+	}
+	await unblockSymlinks(brick.root, 'cfs-b', async gfids => {
+		brick.blame('being-healed', Buffer.from('000000010000000100000000', 'hex'));
+		return Promise.resolve(gfids.filter(gfid => gfid !== makeGfid(1)));
+	});
+	const counters = await Promise.all(names.map(async name => readBlame(join(brick.root, name), ['cfs-b'])));
+	t.deepEqual(
+		counters.map(({size}) => size),
+		[0, 1, 1, 1],
+	);
 });

@@ -1,8 +1,10 @@
 /** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
+import {lstat} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../system/backing/backing.ts';
 import {entryPath} from '../system/backing/beneath.ts';
+import {orNull} from '../system/backing/files.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../system/posix/errno.ts';
 import {cstring} from '../system/posix/libc.ts';
@@ -102,6 +104,33 @@ export const snapshotBlame = async (
 				}
 		return removed;
 	};
+};
+
+/**
+ * Lets AFR create the symbolic links that a server lacks. It takes a link that blames the server for one that the server
+ * has, fails to add a name to that, and so never completes the directory (`afr_new_entry_mark_status`; GLUSTER.md G13).
+ * Without the counter, AFR creates the link and blames the server again.
+ * @param directory The brick directory.
+ * @param findMissing Returns those of the gfids that the server's brick lacks.
+ * @throws The system error, or that of `findMissing`.
+ */
+export const unblockSymlinks = async (
+	directory: string,
+	clientName: string,
+	findMissing: (gfids: readonly string[]) => Promise<readonly string[]>,
+): Promise<void> => {
+	const readCounter = async (path: string) => (await readBlame(path, [clientName])).get(clientName);
+	const links = new Map<string, {readonly path: string; readonly counter: Buffer}>();
+	for await (const {gfid, path, isDirectory} of readIndex(directory, 'xattrop')) {
+		const isLink = !isDirectory && (await orNull(lstat(path)))?.isSymbolicLink() === true;
+		const counter = isLink ? await readCounter(path) : undefined;
+		if (counter !== undefined) links.set(gfid, {path, counter});
+	}
+	const missing = new Set(await findMissing([...links.keys()]));
+	// A heal that has created the link meanwhile has changed the counter first.
+	for (const [gfid, {path, counter}] of links)
+		if (missing.has(gfid) && (await readCounter(path))?.equals(counter) === true)
+			await removeXattr(Buffer.from(path), blameXattr(clientName));
 };
 
 /** Lists the names of a file's attributes that start with a prefix. */

@@ -13,6 +13,7 @@ import {
 	isMarked,
 	markNewBrick,
 	removeStoredNames,
+	unblockSymlinks,
 } from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -34,7 +35,7 @@ import {
 import {ClientLog} from '../gluster/client-log.ts';
 import {ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
-import {isIndexEmpty} from '../gluster/brick-tree.ts';
+import {isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
@@ -407,6 +408,15 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async snapshotBlame(directory: string, set: ServerSet): Promise<BlameSnapshot> {
 		const drop = await snapshotBlame(directory, listClientNames(set));
 		return {drop: async servers => drop(servers.map(clientName))};
+	}
+
+	readonly unblockSymlinks: BrickPort['unblockSymlinks'] = async (directory, server, findMissing) =>
+		unblockSymlinks(directory, clientName(server), findMissing);
+
+	async findMissing(directory: string, gfids: readonly string[]): Promise<readonly string[]> {
+		const missing: string[] = [];
+		for (const gfid of gfids) if ((await resolveGfid(directory, gfid)) === undefined) missing.push(gfid);
+		return missing;
 	}
 
 	async readSyncRecord(directory: string, set: ServerSet): Promise<SyncRecord> {

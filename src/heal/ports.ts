@@ -121,6 +121,17 @@ export interface BrickPort {
 	/** Returns those of the servers that the local brick blames for any entry. */
 	findBlamed(directory: string, among: readonly NodeUuid[]): Promise<readonly NodeUuid[]>;
 	snapshotBlame(directory: string, set: ServerSet): Promise<BlameSnapshot>;
+	/**
+	 * Lets self-heal create the symbolic links that a server has missed (GLUSTER.md G13).
+	 * @param findMissing Runs `findMissing` on that server.
+	 */
+	unblockSymlinks(
+		directory: string,
+		server: NodeUuid,
+		findMissing: (gfids: readonly string[]) => Promise<readonly string[]>,
+	): Promise<void>;
+	/** Returns those of the gfids that the local brick lacks. */
+	findMissing(directory: string, gfids: readonly string[]): Promise<readonly string[]>;
 	/** Returns `NO_SYNC_RECORD` if the brick has no record for this set. */
 	readSyncRecord(directory: string, set: ServerSet): Promise<SyncRecord>;
 	writeSyncRecord(directory: string, set: ServerSet, record: SyncRecord): Promise<void>;

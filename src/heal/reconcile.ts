@@ -21,6 +21,7 @@ import {
 import {finalizeChange, finalizeBootstrap} from './reconfigure/finalize.ts';
 import {type SelfHealKind} from './ports.ts';
 import {type ProbeResult} from './probe.ts';
+import {prepareSelfHeal} from './replica-sync.ts';
 import {type ControllerState} from './controller-state.ts';
 import {
 	reportBrickFailure,
@@ -227,6 +228,7 @@ export const runAction = async (
 				await startServing(node, action.set);
 				break;
 			case 'start-self-heal':
+				await prepareSelfHeal(node, action.set);
 				await startSelfHeal(node, action.set);
 				break;
 			case 'stop-self-heal':

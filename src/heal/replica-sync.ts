@@ -7,19 +7,22 @@
  * split brain (GLUSTER.md G43). The record proves that this earlier blame is obsolete: every write that the returning
  * server has acknowledged was also on a brick of that quorum.
  */
-import {HekafsError} from '../system/errors.ts';
+import {describeErrorInline, HekafsError} from '../system/errors.ts';
+import {withTimeout} from '../system/util/wait.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
+	GFIDS_MAX,
 	isSameServers,
 	NO_SYNC_RECORD,
 	type ReplicaRequest,
 	type ReplicaStatus,
 	type SyncRecord,
 } from '../membership/replica-status.ts';
-import {computeSetId, hasQuorum, type ServerSet} from '../membership/server-set.ts';
+import {computeSetId, hasQuorum, type Server, type ServerSet} from '../membership/server-set.ts';
 import {type ControllerState} from './controller-state.ts';
 import {shouldExport} from './local-brick.ts';
 import {type BlameSnapshot, type HealSummary} from './ports.ts';
+import {times} from '../system/times.ts';
 
 /** The bricks to which a node is connected. Each change creates a new object. */
 export interface Connections {
@@ -34,6 +37,34 @@ export type ReplicaAnswer = ReplicaStatus | 'unreachable' | 'refused';
 
 const findNewest = (statuses: readonly ReplicaStatus[]): SyncRecord =>
 	statuses.reduce((newest, {record}) => (record.term > newest.term ? record : newest), NO_SYNC_RECORD);
+
+/**
+ * Lets the self-heal daemon that is about to start create the symbolic links that these servers have missed (GLUSTER.md
+ * G13). Never rejects, and delays that start only briefly: the repair of stalled heals finds the remaining links.
+ */
+export const prepareSelfHeal = async (
+	{self, state, ports}: ControllerState,
+	set: ServerSet,
+	servers = set.servers,
+): Promise<void> => {
+	const directory = state?.brick?.directory;
+	if (directory === undefined) return;
+	const unblock = async ({uuid, address}: Server): Promise<void> => {
+		const findMissing = async (all: readonly string[]): Promise<readonly string[]> => {
+			const missing: string[] = [];
+			for (let i = 0; i < all.length; i += GFIDS_MAX) {
+				const request = {setId: computeSetId(set), gfids: all.slice(i, i + GFIDS_MAX)};
+				missing.push(...((await ports.peers.replica(uuid, request)).missing ?? []));
+			}
+			return missing;
+		};
+		await ports.bricks.unblockSymlinks(directory, uuid, findMissing).catch((error: unknown) => {
+			ports.log(`heal: cannot find the symbolic links that ${address} lacks: ${describeErrorInline(error)}`);
+		});
+	};
+	const done = Promise.all(servers.filter(({uuid}) => uuid !== self).map(unblock));
+	await withTimeout(done, times.probeTimeoutMs, () => [], ports);
+};
 
 /** A config server's part in `HealedQuorum`. On other nodes, every method returns at once. Methods throw as `BrickPort` does. */
 export class ReplicaSynchronizer {
@@ -68,7 +99,7 @@ export class ReplicaSynchronizer {
 	 * Answers a node's poll.
 	 * @throws HekafsError HEKAFS_BUSY if this node serves no brick of that server set.
 	 */
-	async handle({setId, omitted}: ReplicaRequest): Promise<ReplicaStatus> {
+	async handle({setId, omitted, gfids}: ReplicaRequest): Promise<ReplicaStatus> {
 		const node = this.#node;
 		const {bricks} = node.ports;
 		const set = node.state?.set;
@@ -93,6 +124,7 @@ export class ReplicaSynchronizer {
 				inspected !== undefined && isSameServers(list, inspected.connections.up) ? inspected.blamed : null,
 			record,
 			isHealingPartially: this.isHealing || (await bricks.findSelfHeal()) === 'partial',
+			missing: gfids && (await bricks.findMissing(directory, gfids)),
 		};
 	}
 
@@ -228,6 +260,7 @@ export class ReplicaSynchronizer {
 		await Promise.all(
 			[...up].map(async uuid => (uuid === node.self ? this.handle(request) : peers.replica(uuid, request))),
 		);
+		await prepareSelfHeal(node, set, servers);
 		await node.withBrickLock(async () => {
 			if (this.#findBrick(set) !== undefined) await bricks.startSelfHeal({...set, servers}, set, 'partial');
 		});

@@ -27,6 +27,8 @@ export interface ReplicaRequest {
 	readonly setId: SetId;
 	/** The servers that the sender's self-heal daemon is about to omit. The receiver marks its index before it replies. */
 	readonly omitted?: readonly NodeUuid[] | undefined;
+	/** At most `GFIDS_MAX` files to look for on the receiver's brick. */
+	readonly gfids?: readonly string[] | undefined;
 }
 
 export interface ReplicaStatus {
@@ -37,19 +39,30 @@ export interface ReplicaStatus {
 	readonly record: SyncRecord;
 	/** Whether this server runs a self-heal daemon that omits a server, or is about to. */
 	readonly isHealingPartially: boolean;
+	/** Those of the request's `gfids` that the brick lacks. */
+	readonly missing?: readonly string[] | undefined;
 }
 
+/** Keeps a request below the size limit for peers. */
+export const GFIDS_MAX = 1000;
+
 const serversSchema = z.array(nodeUuidSchema).max(MAX_SERVERS).readonly();
+const gfidsSchema = z
+	.array(z.string().regex(/^[0-9a-f-]{36}$/))
+	.max(GFIDS_MAX)
+	.readonly();
 export const syncRecordSchema = z.object({term: counterSchema, servers: serversSchema});
 export const replicaRequestSchema: z.ZodType<ReplicaRequest> = z.object({
 	setId: setIdSchema,
 	omitted: serversSchema.optional(),
+	gfids: gfidsSchema.optional(),
 });
 export const replicaStatusSchema: z.ZodType<ReplicaStatus> = z.object({
 	up: serversSchema,
 	blamed: serversSchema.nullable(),
 	record: syncRecordSchema,
 	isHealingPartially: z.boolean(),
+	missing: gfidsSchema.optional(),
 });
 
 /** Whether a list without duplicates has exactly these servers. */

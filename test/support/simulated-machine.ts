@@ -158,6 +158,8 @@ export class SimulatedMachine {
 			findBlamed: async (directory, among) =>
 				Promise.resolve(among.filter(uuid => disk(directory).listIndexed(uuid).length > 0)),
 			snapshotBlame: async directory => Promise.resolve(snapshotBlame(disk(directory), runWrite)),
+			unblockSymlinks: async () => Promise.resolve(),
+			findMissing: async () => Promise.resolve([]),
 			readSyncRecord: async (directory, set) => {
 				const {syncRecord} = disk(directory);
 				return Promise.resolve(syncRecord?.setId === computeSetId(set) ? syncRecord.record : NO_SYNC_RECORD);
