@@ -1,5 +1,5 @@
 /** Every node refuses writes while the markers in the volume disagree with the mounted set (invariants P3 and I1). */
-import {MARKER_CACHE_MS} from '../../src/heal/metadata.ts';
+import {times} from '../../src/system/times.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {ROOT, SENTINELS, fetchStatus, waitForSentinel, runHfsConfig} from '../support/cluster/cluster.ts';
@@ -38,8 +38,8 @@ nativeTest(
 			const timing = `${elapsedMs.toFixed(0)} ms; polling alone takes ${baselineMs.toFixed(0)} ms`;
 			t.log(`${code}: the gate is closed on all nodes after ${timing}`);
 			// A marker that is written in place leaves its directory unchanged, so its cached content must expire first.
-			const cachedMs = code === 'marker-invalid' ? MARKER_CACHE_MS : 0;
-			t.true(elapsedMs < cachedMs + 4000 + 3 * baselineMs, timing);
+			const cachedMs = code === 'marker-invalid' ? times.fallbackMs : 0;
+			t.true(elapsedMs < cachedMs + times.idleProbeMs + 3000 + 3 * baselineMs, timing);
 			for (const host of [h1, h2, h3]) {
 				t.regex(
 					(await host.exec(['sh', '-c', `echo x >> ${ROOT}/tenants/greeting`])).stderr,

@@ -58,6 +58,7 @@ export const createOverlayControl = (
 	},
 	hasLocks: () => getOverlay()?.stats().locked ?? false,
 	idleForMs: () => getOverlay()?.idleForMs ?? 0,
+	longestRunningMs: () => getOverlay()?.stats().longestRunningMs ?? 0,
 	checkLocks: async () => (await getOverlay()?.ensureLocks('checked')) ?? true,
 	reclaimLocks: async () => (await getOverlay()?.ensureLocks('known')) ?? true,
 	detach: () => getOverlay()?.detach(),

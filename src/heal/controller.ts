@@ -3,6 +3,7 @@
  * (invariant I2). Nothing else opens the gate (invariant I1); heal/controller-state.ts also closes it for a change of
  * the server set.
  */
+import {isDeepStrictEqual} from 'node:util';
 import createDebug from 'debug';
 import {type GateView} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -11,6 +12,7 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type WriteQuorum} from '../membership/replica-status.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {scalePolicyDelay} from '../system/util/timing-profile.ts';
 import {sleep, withTimeout} from '../system/util/wait.ts';
 import {BrickWatch, mayHaveQuorum, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type HealSummary} from './ports.ts';
@@ -40,6 +42,10 @@ const RETRY_MS = 2000;
 /** Timeout and polling interval for commands that need a current count of pending heals. */
 const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
+/** A call that has been running this long may be waiting for a hung server, which only a probe shows. */
+const SLOW_CALL_MS = 100;
+/** How long an in-place write to a marker can go unnoticed while no connection changes. */
+const ROUTINE_MARKER_CACHE_MS = scalePolicyDelay(times.fallbackMs);
 /** A timer may fire this much too early by the clock of `Ports.now`. */
 const TIMER_EARLY_MS = 20;
 
@@ -72,6 +78,8 @@ export class Controller {
 	#retryAtMs = 0;
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#probedAtMs = -Infinity;
+	/** The client's connected sockets at that time. */
+	#probedSockets: readonly number[] | undefined;
 	#brickMissed = false;
 	/** `ClusterView.notJoined` as it was last recorded in the node's problems. */
 	#reportedNotJoined: Reason | undefined;
@@ -337,6 +345,8 @@ export class Controller {
 	async #probe(): Promise<void> {
 		const {node} = this.#options;
 		const mount = node.current;
+		const sockets = mount?.listSockets?.();
+		if (!isDeepStrictEqual(sockets, this.#probedSockets)) this.#probedAtMs = -Infinity;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
 			node.probe = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
@@ -345,8 +355,10 @@ export class Controller {
 		else if (mount !== undefined) {
 			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
-			const inodes = this.#decision.health === 'healthy' ? undefined : mount.listSockets?.();
-			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS), isRoutine);
+			this.#probedSockets = sockets;
+			const inodes = this.#decision.health === 'healthy' ? undefined : sockets;
+			const maxAgeMs = node.scaleProbeInterval(isRoutine ? ROUTINE_MARKER_CACHE_MS : MARKER_CACHE_MS);
+			const probe = await probeMount(mount, maxAgeMs, isRoutine);
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
@@ -373,16 +385,17 @@ export class Controller {
 	}
 
 	/**
-	 * A node without users may probe less often than it ticks. Ticks are also needed to watch the brick and to notice a
-	 * user.
+	 * A steady node probes less often than it ticks, since each tick sees the symptoms of a failure without a request: a
+	 * change of the client's connections, or a slow call.
 	 */
 	get #isProbeRecent(): boolean {
 		const {node} = this.#options;
-		if (node.probe?.kind !== 'seen' || !this.isSteady) return false;
-		const [probeMs, tickMs] = [
-			node.scaleProbeInterval(times.tickMs),
-			node.scaleInterval(times.tickMs, 'the cluster'),
-		];
+		const {probe, current, ports} = node;
+		if (probe?.kind !== 'seen' || !this.isSteady) return false;
+		const hasSlowCall =
+			Math.max(ports.overlay.longestRunningMs(), current?.longestRunningMs?.() ?? 0) >= SLOW_CALL_MS;
+		const probeMs = Math.max(node.scaleProbeInterval(times.tickMs), hasSlowCall ? 0 : times.idleProbeMs);
+		const tickMs = node.scaleInterval(times.tickMs, 'the cluster');
 		// Otherwise only a tick that directly follows another, as after a round of discovery, needs no probe.
 		return (
 			node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : times.busyTickMs / 2)

@@ -93,8 +93,8 @@ const parseMarkerCached = memoizeParser(parseMarker);
 const parseRecordCached = memoizeParser((_name, content) => parseSetRecord(content));
 
 /**
- * How long an in-place write to a marker, as by a heal, can go unnoticed. hekafsd replaces markers, which is seen at
- * once.
+ * How long an in-place write to a marker, as by a heal, can go unnoticed after an event or on a node that is not
+ * healthy. hekafsd replaces markers, which the next probe sees.
  */
 export const MARKER_CACHE_MS = 3000;
 

@@ -211,6 +211,8 @@ export interface OverlayControl {
 	hasLocks(): boolean;
 	/** Milliseconds since the last request to this node's filesystem. */
 	idleForMs(): number;
+	/** For how many ms the oldest request to this node's filesystem has been running. */
+	longestRunningMs(): number;
 	/**
 	 * Notifies the local holders of lost locks.
 	 * @returns Whether the state of every lock is known.

@@ -34,7 +34,7 @@ export const times = {
 	fallbackMs: 30_000,
 	/** The interval between ticks while a node is not healthy. */
 	busyTickMs: tickMs / 2,
-	/** The interval between the probes of a healthy node without users. */
+	/** The interval between the probes of a healthy node, and between its ticks if it has no users. */
 	idleProbeMs: IDLE_FACTOR * tickMs,
 	/** An open gate reads as `switching` after this long without renewal. */
 	gateLeaseMs: 5000,

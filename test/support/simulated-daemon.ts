@@ -106,6 +106,7 @@ export class SimulatedDaemon {
 				hasLocks: () => false,
 				// Even-numbered nodes have no users.
 				idleForMs: () => (machine.number % 2 === 0 ? Infinity : 0),
+				longestRunningMs: () => 0,
 				checkLocks: async () => Promise.resolve(true),
 				reclaimLocks: async () => Promise.resolve(true),
 				detach: () => (this.overlay = undefined),
@@ -275,6 +276,8 @@ export class SimulatedDaemon {
 					return new Set(client.connectedBricks().map(brick => brick.uuid));
 				});
 			},
+			// A brick that has restarted has another connection.
+			listSockets: () => (ended ? [] : client.connectedBricks().map(({brick}) => brick.startedAtMs)),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			reachable: async () => env.reachable(set, uuid),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous

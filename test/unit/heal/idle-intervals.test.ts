@@ -1,6 +1,7 @@
 /** Tests how often a node without users runs its background work. */
 import test from 'ava';
 import {SimulatedRun} from '../../support/simulated-run.ts';
+import {times} from '../../../src/system/times.ts';
 
 test('slows background work on an unused node, except work that a server does for the cluster', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1]});
@@ -20,7 +21,7 @@ test('slows background work on an unused node, except work that a server does fo
 	t.is(intervalOn(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
-test('checks the brick every tick and probes the mount every third on an unused config server', async t => {
+test('checks the brick every tick and probes the mount every third on a healthy config server', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
 	await run.awaitConvergence();
 	await run.advance(60_000);
@@ -38,7 +39,7 @@ test('checks the brick every tick and probes the mount every third on an unused 
 	await run.advance(60_000);
 	t.deepEqual(
 		counts.map(({brick, mount}) => Math.round(brick / mount)),
-		[1, 3],
+		[3, 3],
 	);
 	t.true(Math.abs(counts[0]!.brick - counts[1]!.brick) <= 1);
 	const {node} = run.cluster.daemon(2);
@@ -117,7 +118,7 @@ test('counts no heals on an idle node until all config servers miss their polls'
 	t.not(counts[2]!(), 0);
 });
 
-test('probes less often on an idle node the larger the cluster, and normally once it is used', async t => {
+test('probes less often on an idle node the larger the cluster, and every 3 s once it is used', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
 	await run.awaitConvergence();
 	await run.advance(60_000);
@@ -138,7 +139,9 @@ test('probes less often on an idle node the larger the cluster, and normally onc
 	gate.set({...gate.view(), degraded: true});
 	t.is(node.scaleProbeInterval(1000), 3000, 'a server is down');
 	Object.assign(node.ports.overlay, {idleForMs: () => 0});
-	t.is(await secondsApart(100), 1);
+	t.is(await secondsApart(100), 3);
+	Object.assign(node.ports.overlay, {longestRunningMs: () => 1000});
+	t.is(await secondsApart(100), 1, 'a call may be waiting for a hung server');
 });
 
 test('probes at once on an unused node that learns of a newer set', async t => {
@@ -160,4 +163,17 @@ test('probes at once on an unused node that learns of a newer set', async t => {
 	t.is(await probesAfterDiscovery(), 0);
 	node.highestKnownEpoch++;
 	t.not(await probesAfterDiscovery(), 0);
+});
+
+test('notices a closed connection in the next tick, without waiting for a routine probe', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.awaitConvergence();
+	await run.advance(60_000);
+	const {node, loop} = run.cluster.daemon(1);
+	loop.onDiscovery = () => undefined;
+	const {probe} = node;
+	await run.advance(10_000, () => node.probe !== probe);
+	run.cluster.powerOff(3);
+	await run.advance(1.1 * times.tickMs);
+	t.is(loop.decision.health, 'degraded');
 });
