@@ -39,6 +39,8 @@ const debug = createDebug('hekafs:heal');
 
 /** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
+/** The time from one failed mount to the next attempt doubles up to this. */
+const REMOUNT_MAX_MS = scalePolicyDelay(8000);
 /** Timeout and polling interval for commands that need a current count of pending heals. */
 const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
@@ -76,6 +78,7 @@ export class Controller {
 	#tickAgain = false;
 	#stopping = false;
 	#retryAtMs = 0;
+	#remountBackoffMs = 0;
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#probedAtMs = -Infinity;
 	/** The client's connected sockets at that time. */
@@ -472,13 +475,18 @@ export class Controller {
 			action.kind === 'adopt' &&
 			node.state === undefined &&
 			isReportedHealthy(clusterView().sets, action.set);
+		const startMs = node.ports.now();
 		const run = async (): Promise<void> => runAction(node, action);
 		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
 		this.#trackServers();
 		if (node.current !== undefined || node.problems.has('mount')) this.#startingUntilMs = -Infinity;
 		this.#awaitsServerCount = (isFollowing || isJoiningHealthy) && !node.ports.overlay.hasLocks();
+		const hasMountFailed = action.kind === 'adopt' && node.problems.has('mount');
+		this.#remountBackoffMs = hasMountFailed
+			? Math.min(REMOUNT_MAX_MS, Math.max(RETRY_MS, 2 * this.#remountBackoffMs))
+			: 0;
 		if (node.problems.has('mount') || node.problems.has('brick'))
-			this.#retryAtMs = node.ports.now() + RETRY_MS;
+			this.#retryAtMs = Math.max(node.ports.now() + RETRY_MS, startMs + this.#remountBackoffMs);
 		else this.#heals.invalidate();
 		this.#updateGate();
 		this.requestTick();

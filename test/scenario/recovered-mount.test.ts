@@ -12,3 +12,15 @@ test('clears a mount failure once the old mount responds again', async t => {
 	await cluster.clock.advance(5000);
 	t.is(loop.decision.health, 'healthy');
 });
+
+test('backs off while mounting fails', async t => {
+	const cluster = new SimulatedCluster({nodes: 2, seed: 1, servers: [1]});
+	const attemptsMs: number[] = [];
+	cluster.daemon(2).node.ports.mounts.mount = async () => {
+		attemptsMs.push(cluster.clock.now());
+		return Promise.reject(new Error('no /dev/fuse'));
+	};
+	await cluster.clock.advance(30_000);
+	const pausesMs = attemptsMs.slice(1).map((atMs, i) => atMs - attemptsMs[i]!);
+	t.true(pausesMs.at(-1)! > 3 * pausesMs[0]!, pausesMs.join());
+});
