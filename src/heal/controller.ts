@@ -3,6 +3,7 @@
  * (invariant I2). Nothing else opens the gate (invariant I1); heal/controller-state.ts also closes it for a change of
  * the server set.
  */
+import {isDeepStrictEqual} from 'node:util';
 import createDebug from 'debug';
 import {type GateView} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -11,8 +12,9 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type WriteQuorum} from '../membership/replica-status.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
+import {scalePolicyDelay} from '../system/util/timing-profile.ts';
 import {sleep, withTimeout} from '../system/util/wait.ts';
-import {BrickWatch, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
+import {BrickWatch, mayHaveQuorum, probeMount, QuorumWatch, isFullyConnected} from './probe.ts';
 import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
 import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
@@ -28,24 +30,24 @@ import {
 } from './cluster-view.ts';
 import {type ControllerState} from './controller-state.ts';
 import {isOrphaned} from './reconfigure/finalize.ts';
-import {ReadSourceSelector, START_GRACE_MS} from './read-source.ts';
+import {ReadSourceSelector} from './read-source.ts';
 import {desiredExport, brickMatchesDesiredState, localServerUuid, stopServing} from './local-brick.ts';
 import {MARKER_CACHE_MS} from './metadata.ts';
+import {times} from '../system/times.ts';
 
 const debug = createDebug('hekafs:heal');
 
-/** Interval between ticks. */
-const TICK_MS = 500;
-/**
- * The interval in the steady state. It can be longer because GlusterFS itself refuses writes without quorum or from an
- * old set.
- */
-const STEADY_TICK_MS = 1000;
 /** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
+/** The time from one failed mount to the next attempt doubles up to this. */
+const REMOUNT_MAX_MS = scalePolicyDelay(8000);
 /** Timeout and polling interval for commands that need a current count of pending heals. */
 const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
+/** A call that has been running this long may be waiting for a hung server, which only a probe shows. */
+const SLOW_CALL_MS = 100;
+/** How long an in-place write to a marker can go unnoticed while no connection changes. */
+const ROUTINE_MARKER_CACHE_MS = scalePolicyDelay(times.fallbackMs);
 /** A timer may fire this much too early by the clock of `Ports.now`. */
 const TIMER_EARLY_MS = 20;
 
@@ -70,12 +72,17 @@ export class Controller {
 	#cancelTick: () => void = () => undefined;
 	/** Cancels the fallback to the mirror that is due if nothing is mounted soon after the start. */
 	#cancelMirrorFallback: () => void = () => undefined;
+	/** Until when writes may wait for the first mount; -Infinity once an attempt has ended. */
+	#startingUntilMs = -Infinity;
 	#runningTick: Promise<void> | undefined;
 	#tickAgain = false;
 	#stopping = false;
 	#retryAtMs = 0;
+	#remountBackoffMs = 0;
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#probedAtMs = -Infinity;
+	/** The client's connected sockets at that time. */
+	#probedSockets: readonly number[] | undefined;
 	#brickMissed = false;
 	/** `ClusterView.notJoined` as it was last recorded in the node's problems. */
 	#reportedNotJoined: Reason | undefined;
@@ -98,7 +105,10 @@ export class Controller {
 		this.#options = options;
 		this.#readSource = new ReadSourceSelector(options.node);
 		this.#heals = new HealCounter(options.repair);
-		this.quorum = new HealedQuorum(options.node);
+		this.quorum = new HealedQuorum(options.node, () => {
+			this.#heals.expedite();
+			this.#startTick();
+		});
 		options.node.onMountChange = () => {
 			this.#heals.invalidate(); // A count from another set means nothing.
 			this.#sockets = undefined;
@@ -154,7 +164,8 @@ export class Controller {
 		const {node} = this.#options;
 		// The first tick may wait long for a mount, but reads must not (invariant P4).
 		this.#readSource.begin();
-		this.#cancelMirrorFallback = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
+		this.#startingUntilMs = node.ports.now() + times.verifyMountMs;
+		this.#cancelMirrorFallback = node.ports.after(times.startGraceMs + TIMER_EARLY_MS, () => {
 			if (!this.#stopping && node.current === undefined) this.#updateGate();
 		});
 		this.requestTick();
@@ -237,6 +248,7 @@ export class Controller {
 	/** Closes the gate permanently and waits for the running tick. */
 	async stop(): Promise<void> {
 		this.#stopping = true;
+		this.quorum.stop();
 		this.#cancelTick();
 		this.#cancelMirrorFallback();
 		this.#updateGate();
@@ -297,8 +309,8 @@ export class Controller {
 			// A deferring node does not probe, and must notice its first user quickly.
 			const intervalMs =
 				(this.isSteady && !node.switching.isDeferred) || this.#isWaitingToJoin
-					? node.scaleInterval(STEADY_TICK_MS, 'the cluster')
-					: TICK_MS;
+					? node.scaleInterval(times.tickMs, 'the cluster')
+					: times.busyTickMs;
 			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () => this.#startTick());
 		});
 	}
@@ -336,6 +348,8 @@ export class Controller {
 	async #probe(): Promise<void> {
 		const {node} = this.#options;
 		const mount = node.current;
+		const sockets = mount?.listSockets?.();
+		if (!isDeepStrictEqual(sockets, this.#probedSockets)) this.#probedAtMs = -Infinity;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
 			node.probe = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
@@ -344,8 +358,10 @@ export class Controller {
 		else if (mount !== undefined) {
 			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
-			const inodes = this.#decision.health === 'healthy' ? undefined : mount.listSockets?.();
-			const probe = await probeMount(mount, node.scaleProbeInterval(MARKER_CACHE_MS), isRoutine);
+			this.#probedSockets = sockets;
+			const inodes = this.#decision.health === 'healthy' ? undefined : sockets;
+			const maxAgeMs = node.scaleProbeInterval(isRoutine ? ROUTINE_MARKER_CACHE_MS : MARKER_CACHE_MS);
+			const probe = await probeMount(mount, maxAgeMs, isRoutine);
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
@@ -365,25 +381,28 @@ export class Controller {
 	async #whileProbing(action: Promise<void>): Promise<void> {
 		const {node} = this.#options;
 		const done = action.then(() => true);
-		while (!(await withTimeout(done, TICK_MS, () => false, node.ports))) {
+		while (!(await withTimeout(done, times.busyTickMs, () => false, node.ports))) {
 			await this.#probe();
 			this.#updateGate();
 		}
 	}
 
 	/**
-	 * A node without users may probe less often than it ticks. Ticks are also needed to watch the brick and to notice a
-	 * user.
+	 * A steady node probes less often than it ticks, since each tick sees the symptoms of a failure without a request: a
+	 * change of the client's connections, or a slow call.
 	 */
 	get #isProbeRecent(): boolean {
 		const {node} = this.#options;
-		if (node.probe?.kind !== 'seen' || !this.isSteady) return false;
-		const [probeMs, tickMs] = [
-			node.scaleProbeInterval(STEADY_TICK_MS),
-			node.scaleInterval(STEADY_TICK_MS, 'the cluster'),
-		];
+		const {probe, current, ports} = node;
+		if (probe?.kind !== 'seen' || !this.isSteady) return false;
+		const hasSlowCall =
+			Math.max(ports.overlay.longestRunningMs(), current?.longestRunningMs?.() ?? 0) >= SLOW_CALL_MS;
+		const probeMs = Math.max(node.scaleProbeInterval(times.tickMs), hasSlowCall ? 0 : times.idleProbeMs);
+		const tickMs = node.scaleInterval(times.tickMs, 'the cluster');
 		// Otherwise only a tick that directly follows another, as after a round of discovery, needs no probe.
-		return node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : TICK_MS / 2);
+		return (
+			node.ports.now() - this.#probedAtMs < (probeMs > tickMs ? probeMs - tickMs / 2 : times.busyTickMs / 2)
+		);
 	}
 
 	/**
@@ -414,6 +433,7 @@ export class Controller {
 			unhealed: this.#decision.unhealed,
 			othersInSync: this.#decision.othersInSync,
 			noSpace: this.#decision.noSpace,
+			isStarting: this.#decision.gate === 'switching' && this.#expectsFirstMount,
 			sockets: this.#decision.unhealed ? this.#sockets : undefined,
 		});
 		if (changed || isHeld) {
@@ -424,7 +444,7 @@ export class Controller {
 		}
 		onDecision(this.#decision);
 		if (changed || isHeld) node.gateChanged.emit();
-		if (!this.#stopping) void this.#pollReplicas();
+		this.quorum.pollIfDue();
 	}
 
 	async #reconcile(): Promise<void> {
@@ -455,12 +475,18 @@ export class Controller {
 			action.kind === 'adopt' &&
 			node.state === undefined &&
 			isReportedHealthy(clusterView().sets, action.set);
+		const startMs = node.ports.now();
 		const run = async (): Promise<void> => runAction(node, action);
 		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
 		this.#trackServers();
+		if (node.current !== undefined || node.problems.has('mount')) this.#startingUntilMs = -Infinity;
 		this.#awaitsServerCount = (isFollowing || isJoiningHealthy) && !node.ports.overlay.hasLocks();
+		const hasMountFailed = action.kind === 'adopt' && node.problems.has('mount');
+		this.#remountBackoffMs = hasMountFailed
+			? Math.min(REMOUNT_MAX_MS, Math.max(RETRY_MS, 2 * this.#remountBackoffMs))
+			: 0;
 		if (node.problems.has('mount') || node.problems.has('brick'))
-			this.#retryAtMs = node.ports.now() + RETRY_MS;
+			this.#retryAtMs = Math.max(node.ports.now() + RETRY_MS, startMs + this.#remountBackoffMs);
 		else this.#heals.invalidate();
 		this.#updateGate();
 		this.requestTick();
@@ -490,12 +516,6 @@ export class Controller {
 		if (changed) this.requestTick();
 	}
 
-	async #pollReplicas(): Promise<void> {
-		if (!(await this.quorum.pollIfDue())) return;
-		this.#heals.expedite();
-		this.#startTick();
-	}
-
 	/** Whether this node is connected to all servers of the set, and they report it as healthy. */
 	#areServersClean(set: ServerSet): boolean {
 		const {node, clusterView} = this.#options;
@@ -510,6 +530,20 @@ export class Controller {
 		if (same) return;
 		this.#heals.invalidate();
 		this.#awaitsServerCount = false;
+	}
+
+	/** Whether this node is still making its first mount, and nothing shows that a quorum is unreachable. */
+	get #expectsFirstMount(): boolean {
+		const {node, clusterView} = this.#options;
+		const {current, state, trialProbe} = node;
+		if (current !== undefined || state === undefined || node.ports.now() >= this.#startingUntilMs)
+			return false;
+		const own = localServerUuid(node);
+		if (trialProbe?.kind === 'failed') return mayHaveQuorum(trialProbe, own);
+		// A new mount is unresponsive while it waits for a server that is down, so only the polls show the others.
+		const {polled, sets, bricksDown} = clusterView();
+		const reporting = sets.map(each => each.node).filter(uuid => !bricksDown.has(uuid));
+		return !polled || mayHaveQuorum({set: state.set, reachable: new Set(reporting)}, own);
 	}
 
 	#explainNotMounted(): Reason {
@@ -559,7 +593,9 @@ export class Controller {
 				...(node.space?.level === 'full' ? [node.self] : []),
 			]),
 			notMounted,
-			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),
+			mounting:
+				this.#expectsFirstMount ||
+				(this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting')),
 			heals: this.#heals.heals,
 			lagging: this.#options.writeQuorum === 'connected' ? [] : this.quorum.lagging,
 		};

@@ -13,6 +13,7 @@ import {
 	isMarked,
 	markNewBrick,
 	removeStoredNames,
+	unblockSymlinks,
 } from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -34,7 +35,7 @@ import {
 import {ClientLog} from '../gluster/client-log.ts';
 import {ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
-import {isIndexEmpty} from '../gluster/brick-tree.ts';
+import {isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
@@ -70,6 +71,7 @@ import {createRateLimitedProbe} from './probe-rate.ts';
 import {createMetadataStore} from './metadata.ts';
 import {type AddressFamily, findBrickLoopback} from '../gluster/address-family.ts';
 import {isAddress} from '../membership/address.ts';
+import {times} from '../system/times.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;
@@ -101,8 +103,6 @@ const clientLogPath = (logDirectory: string): string => path.join(logDirectory, 
 
 const listClientNames = ({servers}: ServerSet): string[] => servers.map(({uuid}) => clientName(uuid));
 
-/** A probe that takes longer marks the mount as unresponsive. */
-const PROBE_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
 /** Generous, because a failure rolls back a server set change, which a lost packet or slow DNS must not cause. */
 const CONNECT_LIMIT_MS = 10_000;
@@ -242,7 +242,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 		const up = async (skipsRoot = false): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await probeBacking.call(skipsRoot ? 'readPolled' : 'read', [REPLICATE_META, META_MAX_BYTES], {
-					timeoutMs: PROBE_TIMEOUT_MS,
+					timeoutMs: times.probeTimeoutMs,
 				})
 			)?.toString('latin1');
 			const state = text === undefined ? undefined : parseReplicateState(text);
@@ -408,6 +408,15 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async snapshotBlame(directory: string, set: ServerSet): Promise<BlameSnapshot> {
 		const drop = await snapshotBlame(directory, listClientNames(set));
 		return {drop: async servers => drop(servers.map(clientName))};
+	}
+
+	readonly unblockSymlinks: BrickPort['unblockSymlinks'] = async (directory, server, findMissing) =>
+		unblockSymlinks(directory, clientName(server), findMissing);
+
+	async findMissing(directory: string, gfids: readonly string[]): Promise<readonly string[]> {
+		const missing: string[] = [];
+		for (const gfid of gfids) if ((await resolveGfid(directory, gfid)) === undefined) missing.push(gfid);
+		return missing;
 	}
 
 	async readSyncRecord(directory: string, set: ServerSet): Promise<SyncRecord> {

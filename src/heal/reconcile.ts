@@ -21,6 +21,7 @@ import {
 import {finalizeChange, finalizeBootstrap} from './reconfigure/finalize.ts';
 import {type SelfHealKind} from './ports.ts';
 import {type ProbeResult} from './probe.ts';
+import {prepareSelfHeal} from './replica-sync.ts';
 import {type ControllerState} from './controller-state.ts';
 import {
 	reportBrickFailure,
@@ -30,6 +31,7 @@ import {
 	startServing,
 	describeArchive,
 } from './local-brick.ts';
+import {times} from '../system/times.ts';
 
 export type ReconcileAction =
 	| {readonly kind: 'none'}
@@ -81,9 +83,6 @@ export interface ReconcileInput {
 	readonly decision: ControllerDecision;
 }
 
-/** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
-export const REPLACE_UNRESPONSIVE_MS = 15_000;
-
 /** During a pending change the brick exports the new server set's name. An orphaned change is finalized. */
 const choosePendingAction = ({orphaned, brickRunning}: ReconcileInput, change: SetChange): ReconcileAction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
@@ -123,7 +122,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 		return {kind: 'restart-brick', set: target};
 	if (mounted === undefined) return {kind: 'adopt', set: target, why: 'nothing is mounted'};
 	if (!input.mountAlive) return {kind: 'adopt', set: target, why: 'the mount is gone'};
-	if (input.unresponsiveForMs > REPLACE_UNRESPONSIVE_MS)
+	if (input.unresponsiveForMs > times.stuckMs)
 		return {kind: 'adopt', set: target, why: 'the mount is unresponsive'};
 	const recorded =
 		input.decision.fullVerdict?.kind === 'disagreed' ? input.decision.fullVerdict.recorded : undefined;
@@ -229,6 +228,7 @@ export const runAction = async (
 				await startServing(node, action.set);
 				break;
 			case 'start-self-heal':
+				await prepareSelfHeal(node, action.set);
 				await startSelfHeal(node, action.set);
 				break;
 			case 'stop-self-heal':
