@@ -30,7 +30,6 @@ import {makeRepairSchedule, type RepairSettings} from './split-brain/repair-sche
 import {FormerNameRemover} from './after-heal/former-names.ts';
 import {ResurrectedFileCleaner} from './after-heal/resurrected-files.ts';
 import {Scrubber, type ScrubberOptions} from './scrub/scrubber.ts';
-import {realClock} from '../system/util/wait.ts';
 
 /** Dependencies of `assembleRepair`. */
 export interface RepairDependencies extends ControlPlane {
@@ -113,7 +112,7 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 	const {disks, withdrawal} = createDiskMonitors(dependencies);
 	const formerNames = new FormerNameRemover({
 		journal,
-		clock: realClock,
+		clock: node.ports,
 		log: node.ports.log,
 		publish: store.invalidateLeases,
 	});

@@ -181,7 +181,10 @@ export class Purger {
 		await this.#options.journal.readToEnd();
 		const isCurrent = mirror.catchUp();
 		mirror.scanNowIfNeeded();
-		await pollUntil(() => isCurrent() || mirror.getState().problem !== undefined, MIRROR_WAIT);
+		await pollUntil(() => isCurrent() || mirror.getState().problem !== undefined, {
+			...MIRROR_WAIT,
+			clock: this.#options.node.ports,
+		});
 		return isCurrent() ? null : (mirror.getState().problem ?? 'it has not caught up yet');
 	}
 

@@ -87,7 +87,7 @@ export class QuarantineStaging {
 
 	/** Lists the staged items, oldest first. */
 	async items(): Promise<readonly QuarantineItem[]> {
-		// Polled every second, and the directory rarely exists. This check is cheaper than an exception.
+		// Polled often, and the directory rarely exists. This check is cheaper than an exception.
 		if (!existsSync(this.directory)) return [];
 		const names = await readdir(this.directory).catch(() => []);
 		const items: QuarantineItem[] = [];
@@ -142,7 +142,7 @@ export class Quarantine {
 	readonly #node: ControllerState;
 	readonly #staging: QuarantineStaging;
 	readonly #limits: QuarantineLimits;
-	/** When this process last pruned, as `performance.now`. */
+	/** When this process last pruned, by the node's clock. */
 	#prunedMs: number | undefined;
 
 	constructor(node: ControllerState, staging: QuarantineStaging, limits: QuarantineLimits) {
@@ -157,7 +157,7 @@ export class Quarantine {
 	 */
 	async tick(): Promise<void> {
 		const staged = await this.#staging.items();
-		const shouldPrune = performance.now() >= (this.#prunedMs ?? -Infinity) + PRUNE_MS;
+		const shouldPrune = this.#node.ports.now() >= (this.#prunedMs ?? -Infinity) + PRUNE_MS;
 		if (staged.length === 0 && !shouldPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
 		// Write only through the mount for which the write gate is open (invariant P1).
@@ -175,7 +175,7 @@ export class Quarantine {
 	/** Ages the items by the monotonic clock, because the time of day may be wrong now, or have been wrong when one was staged. */
 	async #prune(backing: Backing): Promise<void> {
 		const items = await listPublishedItems(backing);
-		const [previousMs, nowMs] = [this.#prunedMs, performance.now()];
+		const [previousMs, nowMs] = [this.#prunedMs, this.#node.ports.now()];
 		this.#prunedMs = nowMs;
 		if (items.length === 0 || previousMs === undefined) return;
 		const bytes = await backing.call('read', [AGES_PATH, AGES_MAX_BYTES], limit);

@@ -338,7 +338,7 @@ export class Recovery {
 		await beginStep('switch', 'Switching to the recovered filesystem');
 		await switchOver(node, set);
 		const followed = survivors.slice(1).map(async each => this.#post(each.node.uuid, {kind: 'follow', set}));
-		await withTimeout(Promise.allSettled(followed), FOLLOW_WAIT_MS, () => undefined);
+		await withTimeout(Promise.allSettled(followed), FOLLOW_WAIT_MS, () => undefined, node.ports);
 		return `Recovered the filesystem from ${source}. This node is its only config server.`;
 	}
 
@@ -384,6 +384,7 @@ export class Recovery {
 				holdsInitialTreeOnly(current.store).catch(() => false),
 				USAGE_WAIT_MS,
 				() => false,
+				node.ports,
 			));
 		return {entries: isCurrent ? mirror.files : null, isInitial};
 	}

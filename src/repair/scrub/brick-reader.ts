@@ -43,6 +43,7 @@ import {
 	withOpened,
 	withReadableEntry,
 } from '../../gluster/brick-entry.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {orThrow} from '../../system/backing/files.ts';
 
 type TaskOf<K extends BrickTask['kind']> = Extract<BrickTask, {kind: K}>;
@@ -176,7 +177,7 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 	const wanted = buckets && new Set(buckets);
 	const digests = wanted === null ? Array.from({length: BUCKETS}, () => 0) : [];
 	const reply: ScanReply = {entries: 0, digests, listed: [], next: null};
-	const endMs = performance.now() + limitMs;
+	const endMs = realClock.now() + limitMs;
 	let listedBytes = 0;
 	reply.next = walkTree(brick, {after}, (path, entry) => {
 		const xattrs = listUserXattrs(entry);
@@ -192,7 +193,7 @@ export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limit
 			listedBytes += path.length;
 		}
 		reply.entries++;
-		return performance.now() < endMs && listedBytes <= LISTED_MAX_BYTES;
+		return realClock.now() < endMs && listedBytes <= LISTED_MAX_BYTES;
 	});
 	return reply;
 };

@@ -14,6 +14,7 @@ import {
 } from '../../store/mirror/record.ts';
 import {getFileType, S_IFDIR, STATX} from '../../system/posix/statx.ts';
 import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {readGfid, walkTree} from './brick-reader.ts';
 import type {ListPage} from './protocol.ts';
 
@@ -59,12 +60,12 @@ const listPage = <T>(
 	describe: (path: BytePath, entry: BrickEntry) => T,
 ): ListPage<T> => {
 	const listed: T[] = [];
-	const endMs = performance.now() + limitMs;
+	const endMs = realClock.now() + limitMs;
 	let bytes = 0;
 	const next = walkTree(root, {after, excluded: HIDDEN}, (path, entry) => {
 		listed.push(describe(path, entry));
 		bytes += path.length + ENTRY_BYTES;
-		return bytes < PAGE_BYTES && performance.now() < endMs;
+		return bytes < PAGE_BYTES && realClock.now() < endMs;
 	});
 	return {listed, next};
 };

@@ -9,7 +9,6 @@ import {type StatusReport} from '../../membership/report.ts';
 import {formatSchema} from '../../membership/schema.ts';
 import {hasServer} from '../../membership/server-set.ts';
 import {makeServerNamer} from '../split-brain/split-brain.ts';
-import {type Gate} from '../../membership/gate.ts';
 import {type ScrubRecord, scrubRecordSchema} from './protocol.ts';
 
 const FILE_NAME = 'scrub.json';
@@ -32,18 +31,16 @@ export const readScrubRecord = async (
 
 /** Retains the result with the highest sequence number, and derives `replicas-differ` and a flag of the gate from it. */
 export class ScrubState {
-	readonly #node: Pick<ControllerState, 'state' | 'problems'>;
-	readonly #gate: Gate;
+	readonly #node: Pick<ControllerState, 'state' | 'problems' | 'ports'>;
 	readonly #file: string;
 	/** A stalled disk occupies only one thread of libuv's pool. */
 	readonly #writeLock = pLimit(1);
 	#record: ScrubRecord | undefined;
 	#issued = 0;
-	/** When the record was received or loaded, by performance.now(). */
+	/** When the record was received or loaded, by the node's clock. */
 	receivedAtMs = 0;
 
-	constructor(node: Pick<ControllerState, 'state' | 'problems'>, stateDirectory: string, gate: Gate) {
-		this.#gate = gate;
+	constructor(node: Pick<ControllerState, 'state' | 'problems' | 'ports'>, stateDirectory: string) {
 		this.#node = node;
 		this.#file = path.join(stateDirectory, FILE_NAME);
 	}
@@ -75,7 +72,7 @@ export class ScrubState {
 		if (filesystemId !== this.#node.state?.filesystemId || sequence < (this.record?.result.sequence ?? 0))
 			return;
 		this.#record = record;
-		this.receivedAtMs = performance.now();
+		this.receivedAtMs = this.#node.ports.now();
 		this.#updateReason();
 		if (this.#writeLock.pendingCount === 0)
 			this.#writeLock(async () => {
@@ -95,10 +92,10 @@ export class ScrubState {
 	}
 
 	#updateReason(): void {
-		const {problems, state} = this.#node;
+		const {problems, state, ports} = this.#node;
 		const result = this.record?.result;
 		// A single server misses no change.
-		this.#gate.setOversizedXattrs(result?.oversized !== undefined && state?.set.servers.length !== 1);
+		ports.gate.setOversizedXattrs(result?.oversized !== undefined && state?.set.servers.length !== 1);
 		if (state === undefined || result === undefined || result.unrepaired === 0) problems.delete('scrub');
 		else
 			problems.set('scrub', reasonFor.replicasDiffer(result, result.damaged.map(makeServerNamer(state.set))));

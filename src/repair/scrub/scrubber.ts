@@ -97,7 +97,7 @@ export class Scrubber implements TreeListings {
 
 	constructor(options: ScrubberOptions) {
 		this.#options = options;
-		this.state = new ScrubState(options.node, options.settings.state, options.node.ports.gate);
+		this.state = new ScrubState(options.node, options.settings.state);
 	}
 
 	/** Starts the automatic scrubs. */
@@ -241,7 +241,7 @@ export class Scrubber implements TreeListings {
 		const {isHealed, healEpoch} = node.ports.gate;
 		const isSteady = isHealed && healEpoch === this.#seenHealEpoch;
 		this.#seenHealEpoch = healEpoch;
-		const nowMs = performance.now();
+		const nowMs = node.ports.now();
 		if (!isSteady || node.current?.set?.servers[0]?.uuid !== node.self || nowMs < this.#retryAtMs) return;
 		const {scrubIntervalMs} = settings;
 		const intervalMs = node.problems.has('scrub') ? Math.min(RETRY_MS, scrubIntervalMs) : scrubIntervalMs;
@@ -252,7 +252,7 @@ export class Scrubber implements TreeListings {
 			this.#problem = '';
 		} catch (error) {
 			if (getErrorCode(error) === 'HEKAFS_BUSY' || this.#stopping.signal.aborted) return;
-			this.#retryAtMs = performance.now() + RETRY_MS;
+			this.#retryAtMs = node.ports.now() + RETRY_MS;
 			const problem = `scrub failed: ${describeErrorInline(error)}`;
 			if (problem !== this.#problem) node.ports.log(problem);
 			this.#problem = problem;

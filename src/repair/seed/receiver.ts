@@ -8,6 +8,7 @@ import {describeErrorInline} from '../../system/errors.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {computeSetId, hasServer, type Server, type ServerSet} from '../../membership/server-set.ts';
 import {run} from '../../system/subprocess/command.ts';
+import {type Clock, realClock} from '../../system/util/wait.ts';
 import {type BrickSeedRequest} from './protocol.ts';
 import {runSeedTask} from './run-task.ts';
 
@@ -53,12 +54,14 @@ interface CopySession {
 /** Implements `SeedPort` of src/heal/ports.ts, which documents the methods. */
 export class BrickReceiver {
 	readonly #options: BrickReceiverOptions;
+	readonly #clock: Clock;
 	/** Holds the copy and the archive. No brick is ever started there. */
 	readonly #work: string;
 	readonly #lock = pLimit(1);
 	#session: CopySession | undefined;
 
-	constructor(options: BrickReceiverOptions) {
+	constructor(options: BrickReceiverOptions, clock = realClock) {
+		this.#clock = clock;
 		this.#options = options;
 		this.#work = join(options.brickDirectory, '.seed');
 	}
@@ -150,7 +153,7 @@ export class BrickReceiver {
 		options: Omit<Parameters<BrickReceiverOptions['download']>[2], 'file'>,
 		fencedFor?: string,
 	): Promise<number> {
-		const startMs = performance.now();
+		const startMs = this.#clock.now();
 		const archive = join(this.#work, 'archive');
 		const request = {session: session.id, pass: session.passes++, fencedFor};
 		await this.#options.download(session.source.uuid, request, {...options, file: archive});
@@ -159,7 +162,7 @@ export class BrickReceiver {
 			options.signal,
 		);
 		await rm(archive);
-		const tookMs = Math.round(performance.now() - startMs);
+		const tookMs = Math.round(this.#clock.now() - startMs);
 		this.#options.log(
 			`${fencedFor === undefined ? `pass ${session.passes}` : 'the final pass'} copied ${entries} entries of the brick of ${session.source.address} in ${tookMs} ms`,
 		);

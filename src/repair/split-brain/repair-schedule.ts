@@ -239,8 +239,11 @@ export class RepairSchedule {
 
 	/** Whether heals stay pending although all servers are up. */
 	#areStalled(): boolean {
-		const {heals} = this.#options.loop;
-		return this.#stalled.update(heals?.unreachable === 0 ? heals.pending : undefined, performance.now());
+		const {node, loop} = this.#options;
+		return this.#stalled.update(
+			loop.heals?.unreachable === 0 ? loop.heals.pending : undefined,
+			node.ports.now(),
+		);
 	}
 
 	async #tick(): Promise<void> {
@@ -259,7 +262,7 @@ export class RepairSchedule {
 			if (set !== undefined) await this.#checkIndex(set);
 			return;
 		}
-		const nowMs = performance.now();
+		const nowMs = this.#options.node.ports.now();
 		this.#sinceMs ??= nowMs;
 		if (nowMs - this.#sinceMs < CONFIRM_MS + this.#getRank(set) * STAGGER_MS || nowMs < this.#pausedUntilMs)
 			return;
@@ -315,7 +318,7 @@ export class RepairSchedule {
 		this.#problem = '';
 		const repaired = findings.some(({resolution}) => resolution !== undefined);
 		this.#pausedUntilMs =
-			performance.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
+			this.#options.node.ports.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
 		if (found > 0) this.#options.loop.countSoon();
 		if (repaired || links + partialCreates > 0) await this.#options.onRepaired();
 		return result?.findings;

@@ -16,11 +16,12 @@ test('expires a version by elapsed time, whatever the clock says', async t => {
 	const root = mkdtempSync(join(tmpdir(), 'hekafs-quarantine-'));
 	t.teardown(() => rmSync(root, {recursive: true}));
 	await using backing = openBacking({root});
+	let nowMs = 0;
 	// The cast: the test provides only the parts of a node that the quarantine reads.
 	const node = {
 		self: uuidOf(1),
 		current: {generation: 1, set: setOf(1, 1), backingFor: () => backing},
-		ports: {gate: {view: () => ({state: 'open', generation: 1})}},
+		ports: {now: () => nowMs, gate: {view: () => ({state: 'open', generation: 1})}},
 	} as unknown as ControllerState;
 	const staging = new QuarantineStaging(join(root, 'staging'));
 	const quarantine = new Quarantine(node, staging, {maxAgeMs: 90 * DAY_MS, maxBytes: 1 << 20});
@@ -50,7 +51,7 @@ test('expires a version by elapsed time, whatever the clock says', async t => {
 	t.teardown(() => mock.reset());
 	mock.method(Date, 'now', () => aheadMs);
 	for (const day of [0, 1, 50, 90, 92]) {
-		mock.method(performance, 'now', () => day * DAY_MS);
+		nowMs = day * DAY_MS;
 		await quarantine.tick();
 		counts.push((await quarantine.list()).length);
 	}

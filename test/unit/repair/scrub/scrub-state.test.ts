@@ -26,11 +26,16 @@ const resultOf = (sequence: number, unrepaired: number, filesystemId = FS): Scru
 
 const createState = (t: ExecutionContext, directory = mkdtempSync(join(tmpdir(), 'hekafs-scrub-'))) => {
 	t.teardown(() => rmSync(directory, {recursive: true, force: true, maxRetries: 5}));
+	const ports = {gate: new Gate(), now: () => 0};
 	// The cast: the test provides only the parts of a node that `ScrubState` reads.
-	const node = {state: {filesystemId: FS, set: SET}, problems: new Map()} as unknown as ControllerState;
+	const node = {
+		state: {filesystemId: FS, set: SET},
+		problems: new Map(),
+		ports,
+	} as unknown as ControllerState;
 	return {
 		directory,
-		state: new ScrubState(node, directory, new Gate()),
+		state: new ScrubState(node, directory),
 		getReason: () => node.problems.get('scrub')?.text,
 	};
 };
