@@ -191,7 +191,7 @@ export class Components {
 		const {node, loop, discovery, store, repair, cluster} = this;
 		if (node.current?.set !== undefined) store.journal.followLineage(formatLineageId(node.current.set));
 		discovery.pollIfNeeded();
-		repair.withdrawal.recordProbe();
+		repair.trackDecision(decision);
 		store.mirror?.tick(decision.verdict === 'agreed', discovery.members().length + 1);
 		cluster.reporter.onDecision(decision);
 		cluster.page.recordHealCount(loop.heals?.pending ?? 0);

@@ -161,7 +161,7 @@ const startCluster = async (
 	if (node.current !== undefined) await waitForFirstDecision(node);
 	overlay.resume();
 	discovery.start(async peers => components.onDiscovery(peers));
-	for (const task of Object.values(repair.tasks)) task.start();
+	repair.start();
 	if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 };
 
@@ -235,9 +235,8 @@ const stop = async (
 		'status reporting': () => cluster.reporter.stop(),
 		discovery: () => discovery.stop(),
 		'the keyring': () => cluster.trust.stop(),
-		...Object.fromEntries(
-			Object.entries(repair.tasks).map(([name, task]) => [name, async () => task.stop()]),
-		),
+		'the repairs': () => repair.stop(),
+		'rollback detection': () => repair.rollbackDetector.persist(),
 		'the control loop': () => loop.stop(),
 		'the mirror': () => store.mirror?.stop(),
 		'the status': () => cluster.reporter.publish(),

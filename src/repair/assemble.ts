@@ -5,6 +5,7 @@ import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {isLinkFaulty} from '../discovery/measure-link.ts';
 import {ANONYMOUS_INODE_PREFIX} from '../gluster/brick-tree.ts';
 import {type ControlPlane} from '../heal/assemble.ts';
+import {type ControllerDecision} from '../heal/decide.ts';
 import {type PeerSender} from '../membership/keys/tls-client.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type WithdrawalRequest, type WithdrawalReply} from '../membership/withdrawal.ts';
@@ -16,6 +17,8 @@ import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
 import {type ServerSet} from '../membership/server-set.ts';
+import {type Task} from '../system/util/tasks.ts';
+import {Activity} from './activity.ts';
 import {AnonymousLinkRenamer} from './brick-health/anonymous-links.ts';
 import {LocalDisks} from './brick-health/local-disks.ts';
 import {BrickWithdrawal} from './brick-health/withdrawal.ts';
@@ -54,16 +57,10 @@ export interface RepairDependencies extends ControlPlane {
 		};
 }
 
-const createDiskMonitors = ({
-	settings,
-	node,
-	loop,
-	discovery,
-	gluster,
-	client,
-	stateStore,
-	store,
-}: RepairDependencies) => {
+const createDiskMonitors = (
+	{settings, node, loop, discovery, gluster, client, stateStore, store}: RepairDependencies,
+	activity: Activity,
+) => {
 	const withdrawal = new BrickWithdrawal({
 		node,
 		disk: () => disks.brick,
@@ -82,6 +79,7 @@ const createDiskMonitors = ({
 	});
 	const disks: LocalDisks = new LocalDisks({
 		node,
+		activity,
 		stateDirectory: settings.state,
 		onCheck: () => {
 			const {fault} = disks.state;
@@ -98,7 +96,7 @@ const getAnonymousDirectory = ({state}: ControllerState): string | undefined =>
 		? undefined
 		: path.join(state.brick.directory, ANONYMOUS_INODE_PREFIX + state.set.filesystemId);
 
-/** Creates the parts. Nothing runs until the `tasks` are started. */
+/** Creates the parts. Nothing runs until `start` is called. */
 export const assembleRepair = (dependencies: RepairDependencies) => {
 	const {settings, node, loop, changes, stateStore, keys, gluster, discovery, store, client} = dependencies;
 	const {journal, history, publishRepair: onRepaired} = store;
@@ -109,14 +107,16 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		retired: getRetiredDirectory(state),
 		work: path.join(state, 'recovery'),
 	};
-	const {disks, withdrawal} = createDiskMonitors(dependencies);
+	const activity = new Activity(node);
+	node.gateChanged.subscribe(activity.record);
+	const {disks, withdrawal} = createDiskMonitors(dependencies, activity);
 	const formerNames = new FormerNameRemover({
 		journal,
 		clock: node.ports,
 		log: node.ports.log,
 		publish: store.invalidateLeases,
 	});
-	const anonymousLinks = new AnonymousLinkRenamer(() => getAnonymousDirectory(node), node.ports.log);
+	const anonymousLinks = new AnonymousLinkRenamer(() => getAnonymousDirectory(node));
 	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames, anonymousLinks});
 	const repairs = makeRepairSchedule(settings, node, loop, gluster, {
 		onRepaired,
@@ -136,6 +136,8 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		mirrorDirectory: directories.mirror,
 	});
 	const revertedFiles = new RevertedFileDetector({...shared, listReports: () => discovery.reports()});
+	let cleaner: Task | undefined;
+	let others: readonly Task[] = [];
 	return {
 		withdrawal,
 		formerNames,
@@ -156,19 +158,34 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 			observe: async () => changes.observe(),
 			findReachableBricks: gluster.reachable,
 		}),
-		/** The background loops by name, in the order in which they stop. */
-		tasks: {
-			scrubs: scrubber,
-			'the check for reverted files': revertedFiles,
-			repairs,
-			'the dirty flag cleaner': new DirtyFlagCleaner(node, gluster.dirtyFlags),
-			'the link renamer': anonymousLinks,
-			'the disk space monitor': new FullDiskGuard(node),
-			'the disk monitors': disks,
-			'rollback detection': rollbackDetector,
+		/** Starts the monitors and the automatic repairs. */
+		start(): void {
+			cleaner = new DirtyFlagCleaner(node, gluster.dirtyFlags).start();
+			others = [
+				scrubber.start(),
+				revertedFiles.start(activity),
+				repairs.start(activity),
+				...anonymousLinks.start(node.tasks, activity),
+				new FullDiskGuard(node).start(activity),
+				...disks.start(),
+				rollbackDetector.start(activity),
+			];
+		},
+		/** Stops all tasks. Waits only for changes of the bricks, since a stalled disk would block a monitor. */
+		async stop(): Promise<void> {
+			for (const task of others) void task.stop();
+			scrubber.abort();
+			anonymousLinks.close();
+			await Promise.all([repairs.drain(), cleaner?.stop()]);
+		},
+		/** Call after each decision of the control loop. */
+		trackDecision({health}: ControllerDecision): void {
+			withdrawal.recordProbe();
+			if (health !== 'healthy' || node.changing) activity.record();
 		},
 		/** Call with the journal records of all nodes. */
 		trackRecords(records: readonly JournalRecord[]): void {
+			if (records.length > 0) activity.record();
 			resurrectedFiles.trackRecords(records);
 			formerNames.trackRecords(records);
 		},

@@ -13,8 +13,9 @@ import {reasonFor} from '../../membership/reasons.ts';
 import {type RevertedFile, type StatusReport} from '../../membership/report.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {type Activity} from '../activity.ts';
 import {type QuarantineItem} from '../quarantine/quarantine-item.ts';
 import {Quarantine} from '../quarantine/quarantine.ts';
 
@@ -31,7 +32,7 @@ export interface RevertedFilesOptions {
 const debug = createDebug('hekafs:repair');
 
 /** A tick reads nothing unless a check is due. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 20, maxIntervalMs: 60_000};
+const INTERVAL_MS = 2000;
 /** Covers the heals that the first server has not noticed. */
 const RECHECK_MS = 3_600_000;
 /** Events reach the history some seconds after their time. */
@@ -74,22 +75,18 @@ export class RevertedFileDetector {
 	#found: readonly RevertedFile[] = [];
 	/** The last check that found nothing: the gate's heal epoch, and its start in cluster time. */
 	#clean = {healEpoch: -1, timeMs: 0};
-	#stopLoop: () => void = () => undefined;
 
 	constructor(options: RevertedFilesOptions) {
 		this.#options = options;
 	}
 
-	/** Starts the background loop. */
-	start(): void {
-		this.#stopLoop = repeat(this.#options.node.scaleSchedule(SCHEDULE, 'the cluster'), async () =>
-			this.#tick().catch((error: unknown) => debug('cannot check for reverted files: %o', error)),
+	/** Starts the checks. They fail whenever the mount does, which the gate already reports. */
+	start(activity: Activity): Task {
+		return this.#options.node.tasks.run(
+			'check for reverted files',
+			{atLeastEveryMs: () => activity.scaleInterval(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 20, 60_000)},
+			async () => this.#tick().catch((error: unknown) => debug('cannot check for reverted files: %o', error)),
 		);
-	}
-
-	/** Stops the loop. */
-	stop(): void {
-		this.#stopLoop();
 	}
 
 	/** Returns the first findings, for the status report; undefined if there are none. */

@@ -7,13 +7,11 @@
 import {type FSWatcher, watch} from 'node:fs';
 import {readdir, rename, stat, unlink} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
-import {describeError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {batchCalls} from '../../system/util/batch.ts';
-import {repeat} from '../../system/util/repeat.ts';
+import {times} from '../../system/times.ts';
+import {type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
+import {type Activity, QUIET_INTERVAL_MS} from '../activity.ts';
 
-/** The watches are renewed because the brick directory can be replaced, or its disk mounted again. */
-const RENEW_INTERVAL_MS = 3000;
 /** Maximum number of files remembered; the oldest are evicted. */
 const FILES_MAX = 8192;
 
@@ -43,31 +41,45 @@ const renameLinks = async (directory: string, onLink: (ino: string) => void): Pr
 	}
 };
 
-/** Frees the name of each link in the anonymous inode directory as soon as a heal has used it. Errors are logged. */
+/** Frees the name of each link in the anonymous inode directory as soon as a heal has used it. */
 export class AnonymousLinkRenamer {
 	readonly #getDirectory: () => string | undefined;
-	readonly #log: (text: string) => void;
 	readonly #watchers: FSWatcher[] = [];
 	readonly #seen = new Set<string>();
-	#stopLoop: (() => void) | undefined;
-	#problem = '';
+	readonly #directoryChanged = new TaskEvent();
+	readonly #entryChanged = new TaskEvent();
+	#isClosed = false;
 
 	/** @param getDirectory Returns the directory's path, which need not exist; undefined if this node has no brick. */
-	constructor(getDirectory: () => string | undefined, log: (text: string) => void) {
+	constructor(getDirectory: () => string | undefined) {
 		this.#getDirectory = getDirectory;
-		this.#log = log;
 	}
 
-	/** Starts watching, and renames the links that exist already. */
-	start(): void {
-		this.#stopLoop = repeat({intervalMs: RENEW_INTERVAL_MS}, async () => this.#run('renew'));
-		void this.#run('renew');
+	/**
+	 * Starts watching, and renames the links that exist already. The watches are renewed because the brick directory can
+	 * be replaced, or its disk mounted again. No heal runs in a quiet period.
+	 */
+	start(tasks: TaskRunner, activity: Activity): readonly Task[] {
+		const watching = tasks.run(
+			'watch the anonymous links',
+			{
+				on: [this.#directoryChanged, activity.resumed],
+				atLeastEveryMs: () => (activity.isQuiet ? times.fallbackMs : QUIET_INTERVAL_MS),
+			},
+			async () => this.#watch().catch(ignoreMissing).finally(this.#entryChanged.emit),
+		);
+		const renaming = tasks.run(
+			'rename the anonymous links',
+			{on: [this.#entryChanged], atLeastEveryMs: Infinity},
+			async () => this.#rename().catch(ignoreMissing),
+		);
+		watching.wake();
+		return [watching, renaming];
 	}
 
-	/** Stops watching. Does not wait for a call in progress, which a stalled disk would block. */
-	stop(): void {
-		this.#stopLoop?.();
-		this.#stopLoop = undefined;
+	/** Removes the watches for good. */
+	close(): void {
+		this.#isClosed = true;
 		this.#unwatch();
 	}
 
@@ -79,37 +91,25 @@ export class AnonymousLinkRenamer {
 		return this.#seen.has(ino);
 	}
 
-	readonly #run = batchCalls(async (requests: ReadonlyArray<'renew' | 'rename'>): Promise<void> => {
+	async #rename(): Promise<void> {
 		const directory = this.#getDirectory();
-		if (directory === undefined) {
-			this.#unwatch();
-			return;
-		}
-		try {
-			try {
-				if (requests.includes('renew')) await this.#watch(directory).catch(ignoreMissing);
-			} finally {
-				await renameLinks(directory, ino => this.#remember(ino)).catch(ignoreMissing);
-			}
-			this.#problem = '';
-		} catch (error) {
-			const problem = `heal: cannot rename the links in ${directory}: ${describeError(error)}`;
-			if (problem !== this.#problem) this.#log(problem);
-			this.#problem = problem;
-		}
-	});
+		if (directory !== undefined) await renameLinks(directory, ino => this.#remember(ino));
+	}
 
-	async #watch(directory: string): Promise<void> {
+	async #watch(): Promise<void> {
+		const directory = this.#getDirectory();
 		// `watch` resolves the path on the main thread, which must not wait for the disk.
-		await stat(directory).catch(ignoreMissing);
+		if (directory !== undefined) await stat(directory).catch(ignoreMissing);
 		this.#unwatch();
-		if (this.#stopLoop === undefined) return;
-		const add = (path: string, onEntry: (name: string | null) => unknown): void => {
+		if (directory === undefined || this.#isClosed) return;
+		const add = (path: string, onEntry: (name: string | null) => void): void => {
 			// A failed watch closes itself, and the next renewal replaces it.
 			this.#watchers.push(watch(path, (_event, name) => onEntry(name)).on('error', () => undefined));
 		};
-		add(dirname(directory), name => name === basename(directory) && this.#run('renew'));
-		add(directory, async () => this.#run('rename'));
+		add(dirname(directory), name => {
+			if (name === basename(directory)) this.#directoryChanged.emit();
+		});
+		add(directory, this.#entryChanged.emit);
 	}
 
 	#remember(ino: string): void {

@@ -9,11 +9,12 @@ import {statfs} from 'node:fs/promises';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {classifySpace, describeSpace} from '../../membership/space.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {type Activity} from '../activity.ts';
 
-const SCHEDULE: RepeatSchedule = {intervalMs: 200, maxDutyCycle: 1 / 5, maxIntervalMs: 2000};
-/** Used while so much space is free that the disk can hardly fill up within a second. */
-const SLOW_SCHEDULE: RepeatSchedule = {...SCHEDULE, intervalMs: 1000};
+const INTERVAL_MS = 200;
+/** Used while so much space is free that the disk can hardly fill up within this time. */
+const AMPLE_INTERVAL_MS = 1000;
 const AMPLE_BYTES = 4 * 2 ** 30;
 /** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
 const FULL_BYTES = 1 << 20;
@@ -25,24 +26,23 @@ const LOG_TEXT = {ok: 'has enough space again', low: 'is low on space', full: 'i
 /** Polls the free space on the brick's disk and maintains the node's `space` and `diskFull`. */
 export class FullDiskGuard {
 	readonly #node: ControllerState;
-	#stopLoop: () => void = () => undefined;
 	#hasAmpleSpace = false;
 
 	constructor(node: ControllerState) {
 		this.#node = node;
 	}
 
-	/** Starts polling. */
-	start(): void {
-		this.#stopLoop = repeat(
-			() => (this.#hasAmpleSpace ? SLOW_SCHEDULE : SCHEDULE),
+	/** Starts polling. A full disk harms only writes, so a quiet period slows the polling unless space is already low. */
+	start(activity: Activity): Task {
+		const getIntervalMs = (): number => {
+			if (this.#hasAmpleSpace) return activity.scaleInterval(AMPLE_INTERVAL_MS);
+			return this.#node.space?.level === 'ok' ? activity.scaleInterval(INTERVAL_MS) : INTERVAL_MS;
+		};
+		return this.#node.tasks.run(
+			'measure the disk space',
+			{on: [activity.resumed], atLeastEveryMs: getIntervalMs, pauseMs: limitDutyCycle(1 / 5, 2000)},
 			async () => this.#tick(),
 		);
-	}
-
-	/** Stops polling. */
-	stop(): void {
-		this.#stopLoop();
 	}
 
 	async #tick(): Promise<void> {

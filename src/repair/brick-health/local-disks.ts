@@ -4,28 +4,29 @@ import path from 'node:path';
 import {GLUSTERFS_DIRECTORY} from '../../gluster/brick-tree.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {reasonFor} from '../../membership/reasons.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {type Task} from '../../system/util/tasks.ts';
+import {type Activity} from '../activity.ts';
 import {DiskMonitor, writeProbeFile} from './disk-monitor.ts';
 
-const SCHEDULE: RepeatSchedule = {intervalMs: 1000};
+const INTERVAL_MS = 1000;
 const PROBE_FILE = 'disk-probe';
 
 export interface LocalDisksOptions {
 	readonly node: ControllerState;
+	readonly activity: Activity;
 	/** hekafsd's `--state` directory, which also holds the mirror. */
 	readonly stateDirectory: string;
 	/** Called after each check. */
 	readonly onCheck: () => void;
 }
 
-/** Checks the disks once a second. An idle client has nothing to protect, so it leaves its disk alone. */
+/** Checks the disks periodically. An idle client has nothing to protect, so it leaves its disk alone. */
 export class LocalDisks {
 	readonly #options: LocalDisksOptions;
 	readonly #state: DiskMonitor;
 	#brick: DiskMonitor | undefined;
 	/** Whether the state directory is on the brick's filesystem, so that one write tests both. */
 	#isShared = false;
-	#stopLoops: ReadonlyArray<() => void> = [];
 
 	constructor(options: LocalDisksOptions) {
 		this.#options = options;
@@ -44,18 +45,14 @@ export class LocalDisks {
 		return (this.#isShared ? this.brick : undefined) ?? this.#state;
 	}
 
-	/** Starts checking. Each disk has its own loop, so that a stalled one does not delay the other's check. */
-	start(): void {
-		const schedule = this.#options.node.scaleSchedule(SCHEDULE, 'the cluster');
-		this.#stopLoops = [
-			repeat(schedule, async () => this.#checkBrick()),
-			repeat(schedule, async () => this.#checkState()),
+	/** Starts checking. Each disk has its own task, so that a stalled one does not delay the other's check. */
+	start(): readonly Task[] {
+		const {node, activity} = this.#options;
+		const schedule = activity.schedule(INTERVAL_MS);
+		return [
+			node.tasks.run("check the brick's disk", schedule, async () => this.#checkBrick()),
+			node.tasks.run("check the state directory's disk", schedule, async () => this.#checkState()),
 		];
-	}
-
-	/** Stops checking. */
-	stop(): void {
-		for (const stopLoop of this.#stopLoops) stopLoop();
 	}
 
 	async #checkBrick(): Promise<void> {
@@ -87,7 +84,9 @@ export class LocalDisks {
 
 	/** A slow disk is no reason by itself: all disks may be slow. A withdrawal reports it (withdrawal.ts). */
 	#report(): void {
-		const {node, onCheck} = this.#options;
+		const {node, activity, onCheck} = this.#options;
+		// A slow disk can hold up the writes that would otherwise count as activity.
+		if (this.brick?.fault !== undefined) activity.record();
 		const fault = [this.brick?.fault, this.state.fault].find(
 			each => each !== undefined && each.kind !== 'slow',
 		);

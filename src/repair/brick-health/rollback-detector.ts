@@ -2,7 +2,6 @@
  * Detects a brick that was rolled back (src/membership/rollback-stamp.ts), stops the brick, and requests a rebuild from
  * the other servers. Each server writes a rollback stamp to its brick and records the stamps of the others.
  */
-import {describeError} from '../../system/errors.ts';
 import {
 	readJournalPositions,
 	readRollbackStamp,
@@ -27,15 +26,12 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
+import {type Activity} from '../activity.ts';
 
 /** A rollback by less than this interval may go unnoticed. */
-const SCHEDULE: RepeatSchedule = {
-	intervalMs: scalePolicyDelay(10_000),
-	maxDutyCycle: 1 / 20,
-	maxIntervalMs: 60_000,
-};
+const INTERVAL_MS = scalePolicyDelay(10_000);
 /** Minimum interval between writes of the recorded stamps to disk. */
 const PERSIST_EVERY_MS = 60_000;
 const INITIAL_BACKOFF_MS = 60_000;
@@ -63,25 +59,25 @@ export class RollbackDetector {
 	#filesystemId: string | undefined;
 	#lastJournalPositions: string | undefined;
 	#persistedAtMs = -PERSIST_EVERY_MS;
-	#problem = '';
 	/** Backoff after a failed rebuild, since each attempt briefly blocks all writers. */
 	#backoffMs = 0;
 	#retryAtMs = 0;
-	#stopLoop: () => void = () => undefined;
 
 	constructor(options: RollbackDetectorOptions) {
 		this.#options = options;
 	}
 
-	/** Starts the background loop. */
-	start(): void {
-		this.#stopLoop = repeat(SCHEDULE, async () => this.#runOnce());
-	}
-
-	/** Stops the loop and persists the recorded stamps. */
-	async stop(): Promise<void> {
-		this.#stopLoop();
-		await this.#persist(0);
+	/** Starts advancing the stamp, and rebuilding the brick if that is needed. */
+	start(activity: Activity): Task {
+		return this.#options.node.tasks.run(
+			'update the rollback stamp or rebuild the brick',
+			{atLeastEveryMs: () => activity.scaleInterval(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 20, 60_000)},
+			async () => {
+				await this.#advanceStamp();
+				await this.#rebuild();
+				await this.persist(PERSIST_EVERY_MS);
+			},
+		);
 	}
 
 	/** Returns the stamps for this node's status report; undefined if it is not a config server. */
@@ -151,19 +147,6 @@ export class RollbackDetector {
 		await node.ports.bricks.stop().catch(() => undefined);
 	}
 
-	async #runOnce(): Promise<void> {
-		try {
-			await this.#advanceStamp();
-			await this.#rebuild();
-			await this.#persist(PERSIST_EVERY_MS);
-			this.#problem = '';
-		} catch (error) {
-			const problem = `cannot update the rollback stamp or rebuild the brick: ${describeError(error)}`;
-			if (problem !== this.#problem) this.#options.node.ports.log(problem);
-			this.#problem = problem;
-		}
-	}
-
 	/**
 	 * Advances the stamp if the filesystem has changed. A new stamp would hide a rollback, and a snapshot of a virtual
 	 * machine also rolls back this process. So the stamp is chosen first, and written only if reports requested after
@@ -211,7 +194,7 @@ export class RollbackDetector {
 	}
 
 	/** Persists the recorded stamps, unless that was done less than `intervalMs` ago. */
-	async #persist(intervalMs: number): Promise<void> {
+	async persist(intervalMs = 0): Promise<void> {
 		const {node, store} = this.#options;
 		const {state} = node;
 		const nowMs = node.ports.now();

@@ -2,21 +2,19 @@
  * Clears the dirty flags of transactions interrupted by a client crash (GLUSTER.md G12) or a power failure (ADR-0069), so
  * that they do not corrupt the heal of a server that is down.
  */
-import {describeError} from '../../system/errors.ts';
 import {type DirtyFlags} from '../../gluster/dirty-flags.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {QUIET_INTERVAL_MS} from '../activity.ts';
 
-/** Each check reads one directory of the brick. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 10, maxIntervalMs: 10_000};
+/** The interval while the node is not healthy. Each check reads one directory of the brick. */
+const INTERVAL_MS = 1000;
 /** Longer than a transaction normally takes. Clearing the flag of one that is still running is harmless. */
 const STALE_MS = 3000;
 /** While all servers are up, GlusterFS clears most flags itself within a few seconds. */
 const STALE_WITH_ALL_UP_MS = 10_000;
-/** A healthy node checks the brick only every this many ticks, since flags must be STALE_WITH_ALL_UP_MS old anyway. */
-const HEALTHY_TICKS = 3;
 /** Maximum names per lookup call. */
 const NAMES_MAX = 200;
 const LOOKUP_TIMEOUT_MS = 10_000;
@@ -25,53 +23,40 @@ const LOOKUP_TIMEOUT_MS = 10_000;
 export class DirtyFlagCleaner {
 	readonly #node: ControllerState;
 	readonly #flags: DirtyFlags;
-	#stopLoop: () => void = () => undefined;
-	#currentTick: Promise<void> = Promise.resolve();
-	#problem = '';
-	#ticks = 0;
 
 	constructor(node: ControllerState, flags: DirtyFlags) {
 		this.#node = node;
 		this.#flags = flags;
 	}
 
-	/** Starts the background loop. */
-	start(): void {
-		this.#stopLoop = repeat(
-			this.#node.scaleSchedule(SCHEDULE, 'the cluster'),
-			async () => (this.#currentTick = this.#tick()),
+	/** Starts the checks. A healthy node checks less often, since flags must be `STALE_WITH_ALL_UP_MS` old anyway. */
+	start(): Task {
+		const node = this.#node;
+		const getIntervalMs = (): number => {
+			const {state, degraded} = node.ports.gate.view();
+			return (state === 'open' && !degraded) || node.state?.brick == null ? QUIET_INTERVAL_MS : INTERVAL_MS;
+		};
+		return node.tasks.run(
+			'clean up after interrupted changes',
+			{on: [node.gateChanged], atLeastEveryMs: getIntervalMs, pauseMs: limitDutyCycle(1 / 10, 10_000)},
+			async () => this.#tick(),
 		);
-	}
-
-	/** Stops the loop and waits for the current tick. */
-	async stop(): Promise<void> {
-		this.#stopLoop();
-		await this.#currentTick;
 	}
 
 	async #tick(): Promise<void> {
 		const {ports, state, current, probe} = this.#node;
 		const brick = state?.brick?.directory;
-		const gate = ports.gate.view();
-		const isHealthy = gate.state === 'open' && !gate.degraded;
-		if (brick === undefined || (isHealthy && ++this.#ticks % HEALTHY_TICKS !== 0)) return;
-		try {
-			// While a server is down, its list of pending heals can be long, and nothing can be healed anyway.
-			const areAllUp = current?.set !== undefined && isFullyConnected(probe, current.set);
-			const cleared = await (areAllUp
-				? this.#flags.clearStale(brick, STALE_WITH_ALL_UP_MS, ['dirty', 'xattrop'])
-				: this.#flags.clearStale(brick, STALE_MS, ['dirty']));
-			if (cleared > 0)
-				ports.log(
-					`cleared stale dirty flags that a crashed client left in ${cleared} ${cleared === 1 ? 'directory' : 'directories'}`,
-				);
-			if (areAllUp) await this.#reconcileSuspects(brick);
-			this.#problem = '';
-		} catch (error) {
-			const problem = `cannot clean up after interrupted changes: ${describeError(error)}`;
-			if (problem !== this.#problem) ports.log(problem);
-			this.#problem = problem;
-		}
+		if (brick === undefined) return;
+		// While a server is down, its list of pending heals can be long, and nothing can be healed anyway.
+		const areAllUp = current?.set !== undefined && isFullyConnected(probe, current.set);
+		const cleared = await (areAllUp
+			? this.#flags.clearStale(brick, STALE_WITH_ALL_UP_MS, ['dirty', 'xattrop'])
+			: this.#flags.clearStale(brick, STALE_MS, ['dirty']));
+		if (cleared > 0)
+			ports.log(
+				`cleared stale dirty flags that a crashed client left in ${cleared} ${cleared === 1 ? 'directory' : 'directories'}`,
+			);
+		if (areAllUp) await this.#reconcileSuspects(brick);
 	}
 
 	/**

@@ -3,7 +3,7 @@ import {randomInt} from 'node:crypto';
 import {extname, join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import pLimit from 'p-limit';
-import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {clientName} from '../../gluster/volfile.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
@@ -17,7 +17,7 @@ import {computeSetId, hasQuorum, isSameSet, type ServerSet} from '../../membersh
 import {type RepairSchedule} from '../split-brain/repair-schedule.ts';
 import {run} from '../../system/subprocess/command.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
 import {OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
 import {type PeerSender} from '../../membership/keys/tls-client.ts';
@@ -29,8 +29,10 @@ import {type ScrubPorts, runScrub} from './scrub-run.ts';
 import {ScrubState} from './scrub-state.ts';
 
 const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`, import.meta.url));
-/** A tick only evaluates known state. The duty cycle limits the scrubs that a flapping server causes. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 6000, maxDutyCycle: 1 / 10, maxIntervalMs: 60_000};
+/** A tick only evaluates known state. */
+const INTERVAL_MS = 6000;
+/** Limits the scrubs that a flapping server causes. */
+const getPauseMs = limitDutyCycle(1 / 10, 60_000);
 /** The interval after a scrub that failed or left differences. */
 const RETRY_MS = scalePolicyDelay(60_000);
 
@@ -88,12 +90,11 @@ export class Scrubber implements TreeListings {
 	/** The listings that have not started yet, by their request. After a heal, all nodes send the same one. */
 	readonly #queuedLists = new Map<string, Promise<object>>();
 	readonly #stopping = new AbortController();
-	#stopLoop: () => void = () => undefined;
 	/** `GateReader.healEpoch` at the previous tick, and at the start of the last scrub that this node completed. */
 	#seenHealEpoch: number | undefined;
 	#scrubbedHealEpoch: number | undefined;
-	#retryAtMs = 0;
-	#problem = '';
+	/** Whether the last automatic scrub has failed. */
+	#hasFailed = false;
 
 	constructor(options: ScrubberOptions) {
 		this.#options = options;
@@ -101,14 +102,20 @@ export class Scrubber implements TreeListings {
 	}
 
 	/** Starts the automatic scrubs. */
-	start(): void {
-		if (this.#options.settings.scrubIntervalMs > 0)
-			this.#stopLoop = repeat(SCHEDULE, async () => this.#tick());
+	start(): Task {
+		const {node, settings} = this.#options;
+		return node.tasks.run(
+			'scrub the bricks',
+			{
+				atLeastEveryMs: settings.scrubIntervalMs > 0 ? INTERVAL_MS : Infinity,
+				pauseMs: durationMs => (this.#hasFailed ? RETRY_MS : getPauseMs(durationMs)),
+			},
+			async () => this.#tick(),
+		);
 	}
 
-	/** Stops the automatic scrubs, and makes a running scrub fail at its next request. */
-	stop(): void {
-		this.#stopLoop();
+	/** Makes a running scrub, and every later one, fail at its next request. */
+	abort(): void {
 		this.#stopping.abort(new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping'));
 	}
 
@@ -241,21 +248,19 @@ export class Scrubber implements TreeListings {
 		const {isHealed, healEpoch} = node.ports.gate;
 		const isSteady = isHealed && healEpoch === this.#seenHealEpoch;
 		this.#seenHealEpoch = healEpoch;
+		this.#hasFailed = false;
 		const nowMs = node.ports.now();
-		if (!isSteady || node.current?.set?.servers[0]?.uuid !== node.self || nowMs < this.#retryAtMs) return;
+		if (!isSteady || node.current?.set?.servers[0]?.uuid !== node.self) return;
 		const {scrubIntervalMs} = settings;
 		const intervalMs = node.problems.has('scrub') ? Math.min(RETRY_MS, scrubIntervalMs) : scrubIntervalMs;
 		const isDue = healEpoch !== this.#scrubbedHealEpoch || nowMs - this.state.receivedAtMs >= intervalMs;
 		if (!isDue || this.#runLock.activeCount > 0) return;
 		try {
 			await this.scrub();
-			this.#problem = '';
 		} catch (error) {
 			if (getErrorCode(error) === 'HEKAFS_BUSY' || this.#stopping.signal.aborted) return;
-			this.#retryAtMs = node.ports.now() + RETRY_MS;
-			const problem = `scrub failed: ${describeErrorInline(error)}`;
-			if (problem !== this.#problem) node.ports.log(problem);
-			this.#problem = problem;
+			this.#hasFailed = true;
+			throw error;
 		}
 	}
 

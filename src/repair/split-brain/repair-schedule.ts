@@ -14,14 +14,14 @@ import {escapePath} from '../../store/journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {sleep} from '../../system/util/wait.ts';
+import {type Activity} from '../activity.ts';
 import {Quarantine, QuarantineStaging} from '../quarantine/quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {
 	type ConflictPlan,
 	NO_REPAIRS,
-	describeRepairFailure,
 	type RepairPort,
 	type SingleBricks,
 	SplitBrainRepair,
@@ -71,7 +71,9 @@ export class StalledHeals {
 }
 
 /** A tick only evaluates known state; a repair takes a second or two. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 3, maxIntervalMs: 10_000};
+const INTERVAL_MS = 1000;
+/** The support bundle recognizes the task's errors by this name, since they may contain paths (src/cli/doctor/mask.ts). */
+export const REPAIR_TASK = 'repair split brain';
 /** How long a symptom must persist, since a heal in progress briefly shows the same. */
 const CONFIRM_MS = 1000;
 /** Extra delay for each further server, so that it repairs only if the previous one cannot. */
@@ -108,12 +110,10 @@ export interface PlannedRepair {
 export class RepairSchedule {
 	readonly #options: RepairScheduleOptions;
 	readonly #repair: SplitBrainRepair;
-	#stopLoop: () => void = () => undefined;
 	/** When the current symptom of split brain was first seen. */
 	#sinceMs: number | undefined;
 	readonly #stalled = new StalledHeals();
 	#pausedUntilMs = 0;
-	#problem = '';
 	/** Serializes the actions that mount single bricks. */
 	readonly #withLock = pLimit(1);
 
@@ -126,10 +126,15 @@ export class RepairSchedule {
 	readonly #formatPath = (file: BytePath): string =>
 		path.join(this.#options.mountpoint, escapePath(pathToBytes(file)));
 
-	/** Starts the background loop. */
-	start(): void {
-		this.#stopLoop = repeat(this.#options.node.scaleSchedule(SCHEDULE, 'the cluster'), async () =>
-			this.#tick(),
+	/** Starts watching for symptoms. A conflict that a lookup has found does not make the node unhealthy by itself. */
+	start(activity: Activity): Task {
+		return this.#options.node.tasks.run(
+			REPAIR_TASK,
+			{...activity.schedule(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 3, 10_000)},
+			async () => {
+				if (this.#isSuspected()) activity.record();
+				await this.#tick();
+			},
 		);
 	}
 
@@ -138,9 +143,8 @@ export class RepairSchedule {
 		return this.#options.quarantine;
 	}
 
-	/** Stops the loop and waits for a running repair. */
-	async stop(): Promise<void> {
-		this.#stopLoop();
+	/** Waits for the repairs that are running or queued. */
+	async drain(): Promise<void> {
 		await this.#withLock(() => undefined);
 	}
 
@@ -266,11 +270,7 @@ export class RepairSchedule {
 		this.#sinceMs ??= nowMs;
 		if (nowMs - this.#sinceMs < CONFIRM_MS + this.#getRank(set) * STAGGER_MS || nowMs < this.#pausedUntilMs)
 			return;
-		await this.#run(set, undefined).catch((error: unknown) => {
-			const problem = describeRepairFailure(error);
-			if (problem !== this.#problem) this.#options.node.ports.log(problem);
-			this.#problem = problem;
-		});
+		await this.#run(set, undefined);
 	}
 
 	/** Stops the local brick if it mistakes a directory for a symbolic link. The control loop restarts it. */
@@ -315,7 +315,6 @@ export class RepairSchedule {
 		const {findings, links} = result ?? NO_REPAIRS;
 		const found = findings.length + links + partialCreates;
 		this.#stalled.recordCheck(found > 0);
-		this.#problem = '';
 		const repaired = findings.some(({resolution}) => resolution !== undefined);
 		this.#pausedUntilMs =
 			this.#options.node.ports.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);

@@ -8,7 +8,6 @@ import {type VersionVector} from '../../store/journal/vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {type ServerSet} from '../../membership/server-set.ts';
-import {describeError} from '../../system/errors.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {type GenerationMount} from '../../heal/ports.ts';
@@ -415,7 +414,3 @@ export class SplitBrainRepair {
 		}
 	}
 }
-
-/** Formats a failed repair as one log line. */
-export const describeRepairFailure = (error: unknown): string =>
-	`split brain is not resolved yet: ${describeError(error).replaceAll(/\n\s*/g, '; ')}`;

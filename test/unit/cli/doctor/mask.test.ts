@@ -8,7 +8,7 @@ import {
 	maskPlugins,
 	maskSecrets,
 } from '../../../../src/cli/doctor/mask.ts';
-import {describeRepairFailure} from '../../../../src/repair/split-brain/split-brain-repair.ts';
+import {REPAIR_TASK} from '../../../../src/repair/split-brain/repair-schedule.ts';
 import {formatRejection} from '../../../../src/overlay/plugins/validators.ts';
 
 const OPTIONS: MaskOptions = {
@@ -114,7 +114,7 @@ test('recognizes the prefix of every log call in the plugin and repair sources',
 	].flatMap(file => [...readFileSync(new URL(file, source), 'utf8').matchAll(/\blog\(\s*[`'"]([^`'"]+)/g)]);
 	t.true(texts.length > 15);
 	for (const [, text] of texts) t.regex(maskDaemonLine(HEAD + text!), /^\S+ hekafsd: [a-z ]+ ‹path›$/, text);
-	t.regex(maskDaemonLine(HEAD + describeRepairFailure(new Error('acme'))), / ‹path›$/);
+	t.regex(maskDaemonLine(`${HEAD}cannot ${REPAIR_TASK}: acme`), / ‹path›$/);
 });
 
 test('retains only names and counters in a plugin report', t => {

@@ -3,20 +3,22 @@ import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import {Activity} from '../../../../src/repair/activity.ts';
 import {AnonymousLinkRenamer} from '../../../../src/repair/brick-health/anonymous-links.ts';
+import {systemClock} from '../../../../src/system/util/repeat.ts';
+import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {until} from '../../../support/scratch-mirror.ts';
 
 const startRenamer = (t: ExecutionContext) => {
 	const brick = fs.mkdtempSync(join(tmpdir(), 'hekafs-links-'));
 	const directory = join(brick, 'anonymous');
 	const logged: string[] = [];
-	const renamer = new AnonymousLinkRenamer(
-		() => directory,
-		text => logged.push(text),
-	);
-	renamer.start();
-	t.teardown(() => {
-		renamer.stop();
+	const tasks = new TaskRunner(systemClock, text => logged.push(text));
+	const renamer = new AnonymousLinkRenamer(() => directory);
+	renamer.start(tasks, new Activity({isIdle: false, ports: systemClock}));
+	t.teardown(async () => {
+		renamer.close();
+		await tasks.stop();
 		fs.rmSync(brick, {recursive: true});
 	});
 	return {brick, directory, logged, renamer};
@@ -53,5 +55,5 @@ test('logs an error, and continues in a brick directory that was replaced', asyn
 	fs.mkdirSync(directory, {recursive: true});
 	fs.symlinkSync('/', join(directory, 'gfid'));
 	await until('the link is renamed', () => fs.existsSync(join(directory, 'GFID')));
-	t.regex(logged.join('\n'), /^heal: cannot rename the links in .*ENOTDIR.*$/);
+	t.regex(logged.join('\n'), /^cannot rename the anonymous links: .*ENOTDIR.*$/);
 });

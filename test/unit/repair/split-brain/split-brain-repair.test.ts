@@ -1,6 +1,5 @@
 import test from 'ava';
 import {
-	describeRepairFailure,
 	type RepairPort,
 	type SingleBricks,
 	SplitBrainRepair,
@@ -110,8 +109,7 @@ test('P7: changes nothing if the quarantine fails, and keeps reporting the split
 		{'a.conf': [makeReplica(1), makeReplica(2)]},
 		{quarantine},
 	);
-	const error = await t.throwsAsync(repair.run(set));
-	t.is(describeRepairFailure(error), 'split brain is not resolved yet: no space');
+	await t.throwsAsync(repair.run(set), {message: 'no space'});
 	t.deepEqual(operations, []);
 	t.is(problems.get('split-brain')?.code, 'split-brain');
 });
