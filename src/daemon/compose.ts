@@ -4,6 +4,7 @@ import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
+import {type ProblemSetter} from '../heal/problems.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Member} from '../membership/report.ts';
 import {InotifyReplay} from '../overlay/inotify/replay.ts';
@@ -63,6 +64,7 @@ export class Components {
 	/** Suspends a machine that was cloned or moved. The first decision of the control loop depends on it. */
 	readonly #machine: MachineService;
 	readonly #given: Prerequisites;
+	readonly #setCallsProblem: ProblemSetter;
 	/** Set late, because the overlay is mounted after every step that can fail. */
 	#overlay: Overlay | undefined;
 
@@ -91,6 +93,7 @@ export class Components {
 			atStep: createPauseHook(process.env['HEKAFS_PAUSE_DIR'], log),
 			...systemClock,
 		}));
+		this.#setCallsProblem = node.problems.claim('calls');
 		this.#machine = new MachineService({
 			family: gluster.family,
 			node,
@@ -203,8 +206,7 @@ export class Components {
 		const {node, loop, cluster} = this;
 		const {recentFailure, longestRunningMs = 0} = this.#overlay?.stats() ?? {};
 		if (node.problems.has('calls') !== (recentFailure !== undefined)) loop.requestTick();
-		if (recentFailure === undefined) node.problems.delete('calls');
-		else node.problems.set('calls', reasonFor.callsFailing(recentFailure));
+		this.#setCallsProblem(recentFailure === undefined ? undefined : reasonFor.callsFailing(recentFailure));
 		cluster.trust.reportIfBlocked(Math.max(longestRunningMs, node.current?.longestRunningMs?.() ?? 0));
 	}
 

@@ -19,16 +19,15 @@ export class DaemonListener {
 
 	constructor(config: DaemonConfig, keys: KeyStore, {node, cluster, gluster}: Components) {
 		this.#log = node.ports.log;
+		const setProblem = node.problems.claim('port');
 		this.#options = {
 			...cluster.handlers,
 			// Node.js clears IPV6_V6ONLY, so `::` includes IPv4 whatever net.ipv6.bindv6only says.
 			tcp: {...config.listen, host: config.listen.host || (gluster.family === 'inet6' ? '::' : '0.0.0.0')},
 			socketPath: config.controlSocket,
 			credentials: keys,
-			onPortInUse: problem => {
-				if (problem === undefined) node.problems.delete('port');
-				else node.problems.set('port', reasonFor.portInUse(problem, config.listen.port));
-			},
+			onPortInUse: problem =>
+				setProblem(problem === undefined ? undefined : reasonFor.portInUse(problem, config.listen.port)),
 		};
 	}
 

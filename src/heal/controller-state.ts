@@ -9,11 +9,11 @@ import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
-import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
-import {type BrickSpace} from '../membership/space.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {pollUntil, withTimeout} from '../system/util/wait.ts';
+import {BrickState} from './brick-state.ts';
+import {Problems} from './problems.ts';
 import {
 	type BrickPort,
 	type GenerationMount,
@@ -78,6 +78,10 @@ export class ControllerState {
 	readonly gateChanged = new TaskEvent();
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
+	readonly problems = new Problems();
+	readonly brick = new BrickState(this.problems, () => this.state?.brick?.directory);
+	/** Reports why no mount is usable. */
+	readonly setMountProblem = this.problems.claim('mount');
 	state: NodeState | undefined;
 	current: GenerationMount | undefined;
 	probe: ProbeResult | undefined;
@@ -91,42 +95,13 @@ export class ControllerState {
 	highestKnownEpoch = 0;
 	/** Whether this process has polled its peers. Until then it may have missed a newer set. */
 	polled = false;
-	/**
-	 * The brick directory that is being archived, or was. It is not started, even if the state file names it, until it
-	 * is recreated.
-	 */
-	archivedBrick: string | undefined;
 	/** The last reconcile action and its error, if it failed. */
 	lastFailure: {readonly description: string; readonly text: string} | undefined;
-	/** Whether the brick's disk is full, which keeps the brick stopped. */
-	diskFull = false;
-	/** The brick directory that is out of service because of its disk or link (src/repair/brick-health/withdrawal.ts). */
-	withdrawnBrick: string | undefined;
-	/** The last measurement of the brick's disk; undefined without a brick. */
-	space: BrickSpace | undefined;
-	/** The brick directory that was rolled back (membership/rollback-stamp.ts). It is never served again. */
-	rolledBackBrick: string | undefined;
 	/**
 	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
 	 * during a server set change. Relative to the root.
 	 */
 	readonly conflictingPaths = new Set<BytePath>();
-	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
-	readonly problems = new Map<
-		| 'brick'
-		| 'calls'
-		| 'disk'
-		| 'history'
-		| 'mirror'
-		| 'discovery'
-		| 'heal-stalled'
-		| 'mount'
-		| 'port'
-		| 'scrub'
-		| 'self-heal'
-		| 'split-brain',
-		Reason
-	>();
 	/**
 	 * Makes the controller update the gate at once. Called after a switchover, and when the node detects that no mount
 	 * will be available for a while. Set by the controller.
@@ -223,12 +198,7 @@ export class ControllerState {
 
 	/** Whether the brick must stay stopped: it is archived, rolled back or withdrawn, or its disk is full. */
 	get mustKeepBrickStopped(): boolean {
-		const directory = this.state?.brick?.directory;
-		return (
-			this.diskFull ||
-			(directory !== undefined &&
-				[this.archivedBrick, this.rolledBackBrick, this.withdrawnBrick].includes(directory))
-		);
+		return !this.brick.mayRun;
 	}
 
 	/**

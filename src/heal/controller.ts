@@ -249,14 +249,14 @@ export class Controller {
 		if (clusterView().notJoined !== undefined) return {kind: 'none'};
 		const {state, probe} = node;
 		const exported = desiredExport(state, node.self);
-		const mayHeal = exported !== undefined && node.withdrawnBrick === undefined;
+		const mayHeal = exported !== undefined && !node.brick.hasHold('withdrawn');
 		return chooseAction({
 			self: node.self,
 			state,
 			brickRunning: await brickMatchesDesiredState(node),
 			brickFailed: node.problems.has('brick'),
 			brickStuck: this.#brickWatch.isStuck,
-			brickRolledBack: state?.brick != null && state.brick.directory === node.rolledBackBrick,
+			brickRolledBack: node.brick.isHeld('rolled-back', state?.brick?.directory),
 			selfHeal:
 				mayHeal && !this.quorum.replica.isHealing ? await node.ports.bricks.findSelfHeal() : 'managed',
 			isOtherServerDown:
@@ -393,8 +393,8 @@ export class Controller {
 		const {node, onDecision, clusterView} = this.#options;
 		// Recording it as a mount problem sends reads to the mirror at once.
 		const {notJoined} = clusterView();
-		if (notJoined !== undefined) node.problems.set('mount', notJoined);
-		else if (node.problems.get('mount') === this.#reportedNotJoined) node.problems.delete('mount');
+		if (notJoined !== undefined) node.setMountProblem(notJoined);
+		else if (node.problems.get('mount') === this.#reportedNotJoined) node.setMountProblem(undefined);
 		this.#reportedNotJoined = notJoined;
 		this.#readSource.choose();
 		this.#trackServers();
@@ -435,7 +435,7 @@ export class Controller {
 			return;
 		}
 		const action = await this.planAction();
-		if (action.kind === 'none' && node.probe?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
+		if (action.kind === 'none' && node.probe?.kind === 'seen') node.setMountProblem(undefined); // The client reconnected.
 		// During a server set change, a node switches over on request, or once no coordinator reports the change. A deferring node
 		// gets no request, so a node without a brick also switches over when a peer has verified the new set.
 		const isFollowing =
@@ -556,7 +556,7 @@ export class Controller {
 			bricksDown: clusterView().bricksDown,
 			fullServers: new Set([
 				...(clusterView().fullServers ?? []),
-				...(node.space?.level === 'full' ? [node.self] : []),
+				...(node.brick.space?.level === 'full' ? [node.self] : []),
 			]),
 			notMounted,
 			mounting: this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting'),

@@ -147,16 +147,15 @@ export const startServing = async (node: ControllerState, set: ServerSet): Promi
 export const startBrick = async (node: ControllerState, set: ServerSet): Promise<boolean> =>
 	node.withBrickLock(async () => {
 		const directory = node.state?.brick?.directory;
-		if (directory === undefined || directory === node.archivedBrick || directory === node.rolledBackBrick)
+		if (directory === undefined || node.brick.isHeld('archived') || node.brick.isHeld('rolled-back'))
 			return false;
 		if (!shouldExport(node, set)) return false;
-		if (directory === node.withdrawnBrick)
+		if (node.brick.isHeld('withdrawn'))
 			throw new HekafsError('HEKAFS_BRICK_FAILED', 'the brick is withdrawn because of its disk or its link', {
 				remedy: 'Run `hfs_config status` on that server for the cause.',
 			});
 		await node.ports.bricks.start(set, directory);
-		// A withdrawal does not wait for the brick lock.
-		if (!node.mustKeepBrickStopped) node.problems.delete('brick');
+		node.brick.recordStart();
 		return true;
 	});
 
@@ -166,7 +165,7 @@ export const startBrick = async (node: ControllerState, set: ServerSet): Promise
  */
 export const startSelfHeal = async (node: ControllerState, set: ServerSet): Promise<void> =>
 	node.withBrickLock(async () => {
-		if (shouldExport(node, set) && node.withdrawnBrick === undefined)
+		if (shouldExport(node, set) && !node.brick.hasHold('withdrawn'))
 			await node.ports.bricks.startSelfHeal(set);
 	});
 
@@ -200,14 +199,9 @@ export const toBrickReason = (error: unknown): Reason =>
 				error instanceof PortInUseError ? error.port : undefined,
 			);
 
-/**
- * Reports a failed operation on the brick or its self-heal daemon as the brick's problem. A brick that must stay stopped
- * keeps its reason, because stopping it is what makes such operations fail.
- */
-export const reportBrickFailure = (node: ControllerState, error: unknown): void => {
-	if (node.mustKeepBrickStopped && node.problems.has('brick')) return;
-	node.problems.set('brick', toBrickReason(error));
-};
+/** Reports a failed operation on the brick or its self-heal daemon as the brick's problem. */
+export const reportBrickFailure = (node: ControllerState, error: unknown): void =>
+	node.brick.recordFailure(toBrickReason(error));
 
 /**
  * Stops the brick and archives its directory (invariant P7). If the move fails, for example on a read-only disk, the
@@ -218,10 +212,10 @@ export const reportBrickFailure = (node: ControllerState, error: unknown): void 
 export const archiveBrick = async (node: ControllerState, directory: string): Promise<string | undefined> =>
 	node.withBrickLock(async () => {
 		const {bricks} = node.ports;
-		node.archivedBrick = directory;
+		node.brick.hold('archived', directory);
 		await bricks.stopSelfHeal();
 		await bricks.stop();
-		node.problems.delete('brick');
+		node.brick.recordRemoval();
 		return bricks.archive(directory).catch((error: unknown) => {
 			node.ports.log(`cannot archive the brick, so it stays in ${directory}: ${describeError(error)}`);
 			return directory;

@@ -2,6 +2,7 @@
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
+import {type ProblemSetter} from './problems.ts';
 import {type ProbeResult, isTransientFailure} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {localServerUuid} from './local-brick.ts';
@@ -64,11 +65,13 @@ export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => 
 /** Switches the overlay's reads between the mount and the mirror, and reports the mirror's problems. */
 export class ReadSourceSelector {
 	readonly #node: ControllerState;
+	readonly #setProblem: ProblemSetter;
 	#startedAtMs: number;
 	#source: 'mount' | 'mirror' = 'mount';
 
 	constructor(node: ControllerState) {
 		this.#node = node;
+		this.#setProblem = node.problems.claim('mirror');
 		this.#startedAtMs = node.ports.now();
 	}
 
@@ -95,9 +98,9 @@ export class ReadSourceSelector {
 		});
 		if (this.#source === 'mount') ports.overlay.serveMount();
 		if (this.#source === 'mirror' && mirror !== undefined)
-			problems.set('mirror', reasonFor.readingMirror(new Date(mirror.checkedMs)));
-		else if (problem !== undefined) problems.set('mirror', reasonFor.mirrorIncomplete(problem));
-		else problems.delete('mirror');
+			this.#setProblem(reasonFor.readingMirror(new Date(mirror.checkedMs)));
+		else if (problem !== undefined) this.#setProblem(reasonFor.mirrorIncomplete(problem));
+		else this.#setProblem(undefined);
 	}
 
 	/** Whether reads go to the mount, or wait for it. */

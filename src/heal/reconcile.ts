@@ -272,9 +272,6 @@ export const runAction = async (
 			].includes(action.kind) || /^HEKAFS_BRICK_/.test(getErrorCode(error) ?? '');
 		if (isBrickProblem) reportBrickFailure(node, error);
 		else
-			node.problems.set(
-				'mount',
-				error instanceof MissingServersError ? error.reason : reasonFor.mountFailed(text),
-			);
+			node.setMountProblem(error instanceof MissingServersError ? error.reason : reasonFor.mountFailed(text));
 	}
 };

@@ -252,7 +252,7 @@ const reportMissingServers = (
 	if (isTransientFailure(probe, failedForMs, localServerUuid(node))) return undefined;
 	if (probe.reachable.size === probe.set.servers.length) return undefined;
 	const reason = explainFailure(probe);
-	node.problems.set('mount', reason);
+	node.setMountProblem(reason);
 	node.onMountChange();
 	return reason;
 };
@@ -282,7 +282,7 @@ export const activateMount = async (
 	node.probe = probe;
 	node.respondedAtMs = node.ports.now();
 	await persistVerified(node, set);
-	node.problems.delete('mount');
+	node.setMountProblem(undefined);
 	node.switching.end();
 	// Opens the gate.
 	node.onMountChange();

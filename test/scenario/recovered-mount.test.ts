@@ -8,7 +8,7 @@ test('clears a mount failure once the old mount responds again', async t => {
 	await cluster.clock.advance(20_000);
 	const {loop, node} = cluster.daemon(1);
 	t.is(loop.decision.health, 'healthy');
-	node.problems.set('mount', reasonFor.mountFailed('the mount is unresponsive'));
+	node.setMountProblem(reasonFor.mountFailed('the mount is unresponsive'));
 	await cluster.clock.advance(5000);
 	t.is(loop.decision.health, 'healthy');
 });

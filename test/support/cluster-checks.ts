@@ -127,7 +127,8 @@ export const findDivergence = (
 		const state = machine.state;
 		if (state === undefined || !isSameSet(state.set, set) || state.pending !== null)
 			return `${label} has a different set in its state file`;
-		if (node.problems.size > 0) return `${label}: ${[...node.problems.values()].map(r => r.text).join('; ')}`;
+		const problems = node.problems.values();
+		if (problems.length > 0) return `${label}: ${problems.map(r => r.text).join('; ')}`;
 		const serves = hasServer(set, machine.uuid);
 		if (serves !== (state.brick !== null)) return `${label} ${serves ? 'has no brick' : 'still has a brick'}`;
 		if (serves !== (machine.brick !== undefined)) return `${label}: its brick ${serves ? 'is down' : 'runs'}`;

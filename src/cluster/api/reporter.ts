@@ -80,7 +80,7 @@ export const buildStatusReport = ({
 			brick === null || set === null
 				? null
 				: {running: !node.problems.has('brick'), port: brick.port, epoch: set.epoch},
-		space: node.space,
+		space: node.brick.space,
 		gate: {
 			state: decision.gate,
 			generation: node.current?.generation ?? (0 as Generation),

@@ -125,7 +125,7 @@ const rollBack = async (node: ControllerState, change: SetChange): Promise<void>
 			node.ports.log(describeArchive(location));
 		}
 	}
-	node.problems.delete('mount');
+	node.setMountProblem(undefined);
 	node.switching.markAbandoned();
 	node.ports.log(
 		`rolled back the change to epoch ${change.to.epoch}; epoch ${change.from.epoch} stays in use`,

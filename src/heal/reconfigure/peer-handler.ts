@@ -137,7 +137,7 @@ export class PeerHandler {
 				return this.#vote(change, question);
 			case 'abandon': {
 				const response = await node.vote(change, question);
-				node.problems.delete('mount');
+				node.setMountProblem(undefined);
 				node.switching.markAbandoned();
 				if (mayServe(node)) await startServing(node, change.from);
 				this.#requestTick();

@@ -219,7 +219,7 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 	const {node, to} = context;
 	context.brickDirectory = await node.ports.bricks.prepare(to);
 	// A failed attempt may have archived a directory of the same name.
-	node.archivedBrick = undefined;
+	node.brick.release('archived');
 };
 
 /** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0077). */

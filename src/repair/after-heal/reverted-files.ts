@@ -2,6 +2,7 @@
 import {join} from 'node:path';
 import createDebug from 'debug';
 import {ControllerState} from '../../heal/controller-state.ts';
+import {type ProblemSetter} from '../../heal/problems.ts';
 import {toMtimeMs} from '../../store/history/events.ts';
 import {type PathVersion, listPathVersions} from '../../store/history/file-versions.ts';
 import {EXACT_WAIT_MS, History} from '../../store/history/history.ts';
@@ -72,12 +73,14 @@ const isWorldReadable = (timelines: Timelines, {path, attributes}: PathVersion):
  */
 export class RevertedFileDetector {
 	readonly #options: RevertedFilesOptions;
+	readonly #setProblem: ProblemSetter;
 	#found: readonly RevertedFile[] = [];
 	/** The last check that found nothing: the gate's heal epoch, and its start in cluster time. */
 	#clean = {healEpoch: -1, timeMs: 0};
 
 	constructor(options: RevertedFilesOptions) {
 		this.#options = options;
+		this.#setProblem = options.node.problems.claim('history');
 	}
 
 	/** Starts the checks. They fail whenever the mount does, which the gate already reports. */
@@ -112,8 +115,7 @@ export class RevertedFileDetector {
 		const found = await this.#check(this.#clean.timeMs - OVERLAP_MS, isFirst);
 		if (found.length === 0 && isFirst && isHealed) this.#clean = {healEpoch, timeMs};
 		this.#found = found;
-		if (found.length === 0) node.problems.delete('history');
-		else node.problems.set('history', reasonFor.writeReverted(found.length));
+		this.#setProblem(found.length === 0 ? undefined : reasonFor.writeReverted(found.length));
 	}
 
 	async #check(sinceMs: number, isFirst: boolean): Promise<readonly RevertedFile[]> {

@@ -23,7 +23,7 @@ const RESUME_BYTES = 8 << 20;
 
 const LOG_TEXT = {ok: 'has enough space again', low: 'is low on space', full: 'is nearly full'} as const;
 
-/** Polls the free space on the brick's disk and maintains the node's `space` and `diskFull`. */
+/** Polls the free space on the brick's disk and maintains the brick's `space` and the hold `disk-full`. */
 export class FullDiskGuard {
 	readonly #node: ControllerState;
 	#hasAmpleSpace = false;
@@ -36,7 +36,7 @@ export class FullDiskGuard {
 	start(activity: Activity): Task {
 		const getIntervalMs = (): number => {
 			if (this.#hasAmpleSpace) return activity.scaleInterval(AMPLE_INTERVAL_MS);
-			return this.#node.space?.level === 'ok' ? activity.scaleInterval(INTERVAL_MS) : INTERVAL_MS;
+			return this.#node.brick.space?.level === 'ok' ? activity.scaleInterval(INTERVAL_MS) : INTERVAL_MS;
 		};
 		return this.#node.tasks.run(
 			'measure the disk space',
@@ -49,31 +49,31 @@ export class FullDiskGuard {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined) {
-			node.space = undefined;
-			node.diskFull = false;
+			node.brick.recordSpace(undefined);
+			node.brick.release('disk-full');
 			this.#hasAmpleSpace = true;
 			return;
 		}
 		const disk = await statfs(directory).catch(() => undefined);
 		// A lost brick is reported when it is started.
 		if (disk === undefined || node.state?.brick?.directory !== directory) return;
-		const space = classifySpace(disk, node.space);
-		if (space.level !== (node.space?.level ?? 'ok'))
+		const space = classifySpace(disk, node.brick.space);
+		if (space.level !== (node.brick.space?.level ?? 'ok'))
 			node.ports.log(`the brick's disk ${LOG_TEXT[space.level]}: ${describeSpace(space)}`);
-		node.space = space;
+		node.brick.recordSpace(space);
 		const free = space.freeInodes === 0 ? 0 : space.freeBytes;
 		// A single server is never healed by others, so it keeps running and users get ENOSPC.
 		const isAlone = node.state.set.servers.length === 1;
 		this.#hasAmpleSpace = isAlone || free >= AMPLE_BYTES;
-		if (isAlone || free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
-			node.diskFull = false;
+		const wasFull = node.brick.hasHold('disk-full');
+		if (isAlone || free >= (wasFull ? RESUME_BYTES : FULL_BYTES)) {
+			node.brick.release('disk-full');
 			return;
 		}
 		const reason =
 			space.freeInodes === 0 ? reasonFor.brickWithoutInodes(directory) : reasonFor.brickFull(directory);
-		if (!node.diskFull) node.ports.log(reason.text);
-		node.diskFull = true;
-		node.problems.set('brick', reason);
+		if (!wasFull) node.ports.log(reason.text);
+		node.brick.hold('disk-full', directory, reason);
 		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
 		await node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
 	}

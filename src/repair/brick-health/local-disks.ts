@@ -3,6 +3,7 @@ import {stat} from 'node:fs/promises';
 import path from 'node:path';
 import {GLUSTERFS_DIRECTORY} from '../../gluster/brick-tree.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
+import {type ProblemSetter} from '../../heal/problems.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {type Task} from '../../system/util/tasks.ts';
 import {type Activity} from '../activity.ts';
@@ -23,6 +24,7 @@ export interface LocalDisksOptions {
 /** Checks the disks periodically. An idle client has nothing to protect, so it leaves its disk alone. */
 export class LocalDisks {
 	readonly #options: LocalDisksOptions;
+	readonly #setProblem: ProblemSetter;
 	readonly #state: DiskMonitor;
 	#brick: DiskMonitor | undefined;
 	/** Whether the state directory is on the brick's filesystem, so that one write tests both. */
@@ -30,6 +32,7 @@ export class LocalDisks {
 
 	constructor(options: LocalDisksOptions) {
 		this.#options = options;
+		this.#setProblem = options.node.problems.claim('disk');
 		const {stateDirectory, node} = options;
 		const write = async (): Promise<void> => writeProbeFile(path.join(stateDirectory, PROBE_FILE));
 		this.#state = new DiskMonitor(stateDirectory, write, node.ports);
@@ -84,15 +87,15 @@ export class LocalDisks {
 
 	/** A slow disk is no reason by itself: all disks may be slow. A withdrawal reports it (withdrawal.ts). */
 	#report(): void {
-		const {node, activity, onCheck} = this.#options;
+		const {activity, onCheck} = this.#options;
 		// A slow disk can hold up the writes that would otherwise count as activity.
 		if (this.brick?.fault !== undefined) activity.record();
 		const fault = [this.brick?.fault, this.state.fault].find(
 			each => each !== undefined && each.kind !== 'slow',
 		);
-		if (fault === undefined) node.problems.delete('disk');
-		else if (fault.kind === 'over-quota') node.problems.set('disk', reasonFor.quotaExceeded(fault.text));
-		else node.problems.set('disk', reasonFor.diskFailing(fault.text));
+		if (fault === undefined) this.#setProblem(undefined);
+		else if (fault.kind === 'over-quota') this.#setProblem(reasonFor.quotaExceeded(fault.text));
+		else this.#setProblem(reasonFor.diskFailing(fault.text));
 		onCheck();
 	}
 }

@@ -141,9 +141,8 @@ export class RollbackDetector {
 		const clock = await readStamp(directory);
 		if (clock === undefined || !isEarlier(clock, recorded)) return;
 		const reason = reasonFor.brickRolledBack(clock, recorded);
-		if (node.rolledBackBrick !== directory) node.ports.log(reason.text);
-		node.rolledBackBrick = directory;
-		node.problems.set('brick', reason);
+		if (!node.brick.isHeld('rolled-back', directory)) node.ports.log(reason.text);
+		node.brick.hold('rolled-back', directory, reason);
 		await node.ports.bricks.stop().catch(() => undefined);
 	}
 
@@ -157,7 +156,7 @@ export class RollbackDetector {
 		const {node, loop, fetchReport} = this.#options;
 		const {self, probe, state} = node;
 		const directory = state?.brick?.directory;
-		if (directory === undefined || directory === node.rolledBackBrick || probe?.kind !== 'seen') return;
+		if (directory === undefined || node.brick.isHeld('rolled-back') || probe?.kind !== 'seen') return;
 		const {up} = probe.view;
 		if (loop.decision.verdict !== 'agreed' || !up.has(self)) return;
 		const journalPositions = await readJournalPositions(directory, JOURNAL_DIRECTORY);
@@ -171,7 +170,7 @@ export class RollbackDetector {
 			report.clocks !== undefined && report.filesystemId === state?.filesystemId;
 		if (reports?.every(hasStamps) !== true) return;
 		await this.applyReports(reports);
-		if (directory === node.rolledBackBrick) return;
+		if (node.brick.isHeld('rolled-back', directory)) return;
 		await writeRollbackStamp(directory, formatRollbackStamp(now));
 		await removeOldChangelogs(directory);
 		this.#lastJournalPositions = journalPositions;

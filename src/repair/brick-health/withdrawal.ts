@@ -35,7 +35,7 @@ const FLAPPING = 'it keeps dropping out, as with packet loss, an MTU mismatch or
 export interface BrickWithdrawalOptions {
 	readonly node: Pick<
 		ControllerState,
-		'self' | 'state' | 'probe' | 'changing' | 'problems' | 'withdrawnBrick' | 'withBrickLock'
+		'self' | 'state' | 'probe' | 'changing' | 'problems' | 'brick' | 'withBrickLock'
 	> & {readonly ports: Pick<ControllerState['ports'], 'now' | 'log'>};
 	/** Returns the monitor of the brick's disk. */
 	readonly disk: () => Pick<DiskMonitor, 'fault' | 'isResponsive'> | undefined;
@@ -100,10 +100,9 @@ export class BrickWithdrawal {
 		if (isPeer && kind === 'poll') this.#dropouts.forget(from);
 		const isDiskSound = isPeer && kind === 'consent' && (await disk()?.isResponsive()) === true;
 		const {probe} = node;
-		const isWithdrawn = node.withdrawnBrick !== undefined;
 		const isUp = !node.problems.has('brick') && (probe?.kind !== 'seen' || probe.view.up.has(node.self));
 		return {
-			consents: isDiskSound && isUp && !isWithdrawn && this.#consents === undefined && !node.changing,
+			consents: isDiskSound && isUp && !this.#isWithdrawn && this.#consents === undefined && !node.changing,
 			lacksQuorum: isPeer && probe?.kind === 'failed' && !hasQuorum(set, probe.reachable),
 			padding,
 		};
@@ -113,12 +112,11 @@ export class BrickWithdrawal {
 	async tick(): Promise<void> {
 		const {node} = this.#options;
 		const set = this.#getSet();
-		if (node.withdrawnBrick !== undefined && node.withdrawnBrick !== node.state?.brick?.directory)
-			this.#clear();
+		if (this.#isWithdrawn && !node.brick.isHeld('withdrawn')) this.#clear();
 		if (set === undefined) return;
 		const flapping = this.#dropouts.listFlapping(node.ports.now());
 		await Promise.all([
-			node.withdrawnBrick === undefined ? this.#considerWithdrawal(set) : this.#considerReturn(set),
+			this.#isWithdrawn ? this.#considerReturn(set) : this.#considerWithdrawal(set),
 			this.#measureLinks(set),
 			...this.#listOthers(set)
 				.filter(server => flapping.includes(server))
@@ -135,8 +133,7 @@ export class BrickWithdrawal {
 		const {probe, ports} = node;
 		const nowMs = ports.now();
 		if (areServersHealthy()) this.#soundAtMs.clear();
-		if (nowMs - this.#measuredAtMs < MEASURE_EVERY_MS || node.changing || node.withdrawnBrick !== undefined)
-			return;
+		if (nowMs - this.#measuredAtMs < MEASURE_EVERY_MS || node.changing || this.#isWithdrawn) return;
 		const suspects = this.#listOthers(set).filter(
 			server =>
 				this.#dropouts.hasDroppedOut(server, nowMs) ||
@@ -152,6 +149,10 @@ export class BrickWithdrawal {
 				else this.#soundAtMs.set(server, nowMs);
 			}),
 		);
+	}
+
+	get #isWithdrawn(): boolean {
+		return this.#options.node.brick.hasHold('withdrawn');
 	}
 
 	/** Returns the server set, if this node serves a brick in it. */
@@ -223,20 +224,19 @@ export class BrickWithdrawal {
 		this.#causeSeenAtMs = nowMs;
 		this.#isLinkBad = cause === FLAPPING;
 		this.#consents = undefined;
-		node.withdrawnBrick = node.state?.brick?.directory;
 		const diskCause = disk()?.fault?.kind === 'over-quota' ? 'quota-exceeded' : 'disk-failing';
 		const reason = reasonFor.brickWithdrawn(
 			cause,
 			this.#isLinkBad ? 'link-failing' : diskCause,
 			this.#backoffMs,
 		);
-		node.problems.set('brick', reason);
+		node.brick.hold('withdrawn', node.state?.brick?.directory, reason);
 		node.ports.log(reason.text);
 		const kill = async (): Promise<void> =>
 			killBrick().catch((error: unknown) => node.ports.log(`cannot stop the brick: ${describeError(error)}`));
 		// The holder of the brick lock may be blocked on the disk, or may be about to start the brick.
 		await kill();
-		void node.withBrickLock(async () => (node.withdrawnBrick === undefined ? undefined : kill()));
+		void node.withBrickLock(async () => (this.#isWithdrawn ? kill() : undefined));
 		onChange();
 	}
 
@@ -269,7 +269,7 @@ export class BrickWithdrawal {
 	/** The control loop then starts the brick. It also clears the reason, unless the start fails. */
 	#return(why: string): void {
 		const {node, onChange} = this.#options;
-		if (node.withdrawnBrick === undefined) return;
+		if (!this.#isWithdrawn) return;
 		node.ports.log(`returning the brick to service: ${why}`);
 		this.#returnedAtMs = node.ports.now();
 		this.#clear();
@@ -277,7 +277,7 @@ export class BrickWithdrawal {
 	}
 
 	#clear(): void {
-		this.#options.node.withdrawnBrick = undefined;
+		this.#options.node.brick.release('withdrawn');
 		this.#complaints.clear();
 	}
 }

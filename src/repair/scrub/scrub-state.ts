@@ -3,6 +3,7 @@ import {readFile, rename, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import pLimit from 'p-limit';
 import {type ControllerState} from '../../heal/controller-state.ts';
+import {type ProblemSetter} from '../../heal/problems.ts';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -32,6 +33,7 @@ export const readScrubRecord = async (
 /** Retains the result with the highest sequence number, and derives `replicas-differ` and a flag of the gate from it. */
 export class ScrubState {
 	readonly #node: Pick<ControllerState, 'state' | 'problems' | 'ports'>;
+	readonly #setProblem: ProblemSetter;
 	readonly #file: string;
 	/** A stalled disk occupies only one thread of libuv's pool. */
 	readonly #writeLock = pLimit(1);
@@ -42,6 +44,7 @@ export class ScrubState {
 
 	constructor(node: Pick<ControllerState, 'state' | 'problems' | 'ports'>, stateDirectory: string) {
 		this.#node = node;
+		this.#setProblem = node.problems.claim('scrub');
 		this.#file = path.join(stateDirectory, FILE_NAME);
 	}
 
@@ -92,12 +95,11 @@ export class ScrubState {
 	}
 
 	#updateReason(): void {
-		const {problems, state, ports} = this.#node;
+		const {state, ports} = this.#node;
 		const result = this.record?.result;
 		// A single server misses no change.
 		ports.gate.setOversizedXattrs(result?.oversized !== undefined && state?.set.servers.length !== 1);
-		if (state === undefined || result === undefined || result.unrepaired === 0) problems.delete('scrub');
-		else
-			problems.set('scrub', reasonFor.replicasDiffer(result, result.damaged.map(makeServerNamer(state.set))));
+		if (state === undefined || result === undefined || result.unrepaired === 0) this.#setProblem(undefined);
+		else this.#setProblem(reasonFor.replicasDiffer(result, result.damaged.map(makeServerNamer(state.set))));
 	}
 }

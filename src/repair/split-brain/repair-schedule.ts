@@ -262,7 +262,7 @@ export class RepairSchedule {
 		if (set === undefined || !hasSymptom) {
 			this.#sinceMs = undefined;
 			this.#pausedUntilMs = 0;
-			this.#options.node.problems.delete('split-brain');
+			this.#repair.clearConflicts();
 			if (set !== undefined) await this.#checkIndex(set);
 			return;
 		}

@@ -10,6 +10,7 @@ import {reasonFor} from '../../membership/reasons.ts';
 import {type ServerSet} from '../../membership/server-set.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
+import {type ProblemSetter} from '../../heal/problems.ts';
 import {type GenerationMount} from '../../heal/ports.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
 import {isWithin, getParentPath} from '../../system/util/byte-path.ts';
@@ -199,6 +200,8 @@ const findConflicts = async (
 /** Runs one round of split-brain detection or repair at a time. */
 export class SplitBrainRepair {
 	readonly #options: RepairOptions;
+	readonly #setConflicts: ProblemSetter;
+	readonly #setStall: ProblemSetter;
 	/** The state of the replicas of each path that was pending at the last check. */
 	readonly #pending = new Map<BytePath, string>();
 	#pendingCount = 0;
@@ -207,6 +210,8 @@ export class SplitBrainRepair {
 
 	constructor(options: RepairOptions) {
 		this.#options = options;
+		this.#setConflicts = options.node.problems.claim('split-brain');
+		this.#setStall = options.node.problems.claim('heal-stalled');
 	}
 
 	/**
@@ -229,7 +234,7 @@ export class SplitBrainRepair {
 		const {node, port, formatPath} = this.#options;
 		const paths = await port.listUnhealed(set);
 		if (paths.length === 0 && node.conflictingPaths.size === 0) {
-			node.problems.delete('split-brain');
+			this.clearConflicts();
 			return NO_REPAIRS;
 		}
 		await using bricks = await port.open(set);
@@ -268,11 +273,16 @@ export class SplitBrainRepair {
 		return {findings: plan, links: links.length};
 	}
 
+	/** Withdraws the reason `split-brain`. Call when there is no symptom. */
+	clearConflicts(): void {
+		this.#setConflicts(undefined);
+	}
+
 	/** Withdraws the reason `heal-stalled`. Call when nothing is pending, or a server is down. */
 	clearStalled(): void {
 		this.#pending.clear();
 		this.stalled.clear();
-		this.#options.node.problems.delete('heal-stalled');
+		this.#setStall(undefined);
 	}
 
 	/** Logs the replicas of the first few pending paths, and publishes why those that have not changed are stalled. */
@@ -297,7 +307,7 @@ export class SplitBrainRepair {
 			if (!wasStalled.has(path))
 				node.ports.log(`heal: no progress: ${formatPath(path)}: ${stall.cause}. ${stall.remedy}`);
 			this.stalled.set(path, stall);
-			node.problems.set('heal-stalled', reasonFor.healStalled(stall.cause));
+			this.#setStall(reasonFor.healStalled(stall.cause));
 		}
 	}
 
@@ -321,13 +331,10 @@ export class SplitBrainRepair {
 
 	/** Publishes in `reason` the conflicts that are being repaired or await the admin. */
 	#publishReason(plan: readonly ConflictPlan[]): void {
-		const {node} = this.#options;
-		if (plan.length === 0) {
-			node.problems.delete('split-brain');
-			return;
-		}
 		const waits = plan.some(({resolution}) => resolution === undefined);
-		node.problems.set('split-brain', reasonFor.splitBrainFound(summarizeConflicts(plan), waits));
+		this.#setConflicts(
+			plan.length === 0 ? undefined : reasonFor.splitBrainFound(summarizeConflicts(plan), waits),
+		);
 	}
 
 	async #decide(

@@ -96,8 +96,7 @@ for (const step of ['start', 'startSelfHeal'] as const)
 			const {set, brick} = node.state!;
 			const reason = reasonFor.brickWithdrawn('its link is bad', 'link-failing', 10_000);
 			const withdraw = async (): Promise<void> => {
-				node.withdrawnBrick = brick!.directory;
-				node.problems.set('brick', reason);
+				node.brick.hold('withdrawn', brick!.directory, reason);
 				return outcome === 'fails' ? Promise.reject(new Error('killed')) : Promise.resolve();
 			};
 			Object.assign(node.ports.bricks, {[step]: withdraw});

@@ -138,7 +138,7 @@ test('switches a client with a full disk over once, without leaking a mount', as
 		[...mounts].map(({generation}) => Number(generation)),
 		[2],
 	);
-	t.is(node.problems.size, 0);
+	t.deepEqual(node.problems.values(), []);
 });
 
 test('unmounts a mount that the overlay rejects', async t => {

@@ -1,5 +1,7 @@
 /** Tests when servers withdraw their bricks and when they return, with real messages over a simulated network. */
 import test from 'ava';
+import {BrickState} from '../../../../src/heal/brick-state.ts';
+import {Problems} from '../../../../src/heal/problems.ts';
 import {type ProbeResult} from '../../../../src/heal/probe.ts';
 import {type Generation} from '../../../../src/membership/ids.ts';
 import {type NodeState} from '../../../../src/membership/node-state.ts';
@@ -31,14 +33,15 @@ class Server {
 
 	constructor(number: number, servers: Servers) {
 		const {set, clock, send} = servers;
+		const problems = new Problems();
 		this.node = {
 			self: uuidOf(number),
 			// Cast: the withdrawal reads only these fields.
 			state: {set, brick: {directory: '/brick'}} as NodeState,
 			probe: undefined,
 			changing: false,
-			problems: new Map(),
-			withdrawnBrick: undefined,
+			problems,
+			brick: new BrickState(problems, () => '/brick'),
 			withBrickLock: async action => action(),
 			ports: {now: clock.now, log: () => undefined},
 		};
@@ -61,13 +64,16 @@ class Server {
 			killBrick: async () => Promise.resolve(void (this.isRunning = false)),
 			onChange: () => {
 				if (this.isWithdrawn) this.withdrawals++;
-				else this.isRunning = this.node.problems.delete('brick');
+				else {
+					this.isRunning = problems.has('brick');
+					this.node.brick.recordStart();
+				}
 			},
 		});
 	}
 
 	get isWithdrawn(): boolean {
-		return this.node.withdrawnBrick !== undefined;
+		return this.node.brick.hasHold('withdrawn');
 	}
 
 	/** Shows this server's mount connected to these servers. */

@@ -2,6 +2,7 @@ import {existsSync, mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import {Problems} from '../../../../src/heal/problems.ts';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {type ScrubResult} from '../../../../src/membership/scrub-result.ts';
 import {ScrubState} from '../../../../src/repair/scrub/scrub-state.ts';
@@ -30,7 +31,7 @@ const createState = (t: ExecutionContext, directory = mkdtempSync(join(tmpdir(),
 	// The cast: the test provides only the parts of a node that `ScrubState` reads.
 	const node = {
 		state: {filesystemId: FS, set: SET},
-		problems: new Map(),
+		problems: new Problems(),
 		ports,
 	} as unknown as ControllerState;
 	return {

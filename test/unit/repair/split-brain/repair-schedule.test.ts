@@ -1,5 +1,6 @@
 import test from 'ava';
 import {type Controller} from '../../../../src/heal/controller.ts';
+import {Problems} from '../../../../src/heal/problems.ts';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {type Quarantine} from '../../../../src/repair/quarantine/quarantine.ts';
 import {BrickLog} from '../../../../src/gluster/brick-log.ts';
@@ -34,7 +35,7 @@ const lockedFor = (refusals: number) => {
 			self: uuidOf(1),
 			current: {set},
 			switching: {inProgress: false},
-			problems: new Map(),
+			problems: new Problems(),
 			conflictingPaths: new Set(),
 			ports: {now: clock.now, after: clock.after, log: () => undefined},
 		} as unknown as ControllerState,

@@ -5,9 +5,9 @@ import {
 	SplitBrainRepair,
 	type RepairOptions,
 } from '../../../../src/repair/split-brain/split-brain-repair.ts';
+import {Problems} from '../../../../src/heal/problems.ts';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {type Replica} from '../../../../src/repair/split-brain/split-brain.ts';
-import {type Reason} from '../../../../src/membership/reason.ts';
 import {reasonFor} from '../../../../src/membership/reasons.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {setOf, uuidOf} from '../../../support/sets.ts';
@@ -70,7 +70,7 @@ const createFakeBricks = (
 		open: async () => Promise.resolve(bricks),
 		lookUp: async (_, paths) => Promise.resolve(paths.filter(path => unreadable.includes(path))),
 	};
-	const problems = new Map<string, Reason>();
+	const problems = new Problems();
 	const log: string[] = [];
 	const conflictingPaths = new Set<string>();
 	const up = new Set(bricks.servers);
@@ -89,7 +89,19 @@ const createFakeBricks = (
 		measureClockSkew: () => 0,
 		formatPath: path => `/${path}`,
 	};
-	return {repair: new SplitBrainRepair(options), options, operations, problems, log, conflictingPaths, up};
+	let repair: SplitBrainRepair | undefined;
+	return {
+		/** Created on first use, because a node can have only one. */
+		get repair(): SplitBrainRepair {
+			return (repair ??= new SplitBrainRepair(options));
+		},
+		options,
+		operations,
+		problems,
+		log,
+		conflictingPaths,
+		up,
+	};
 };
 
 test('P7: quarantines the loser before changing it', async t => {
@@ -207,10 +219,12 @@ test('changes nothing while another node holds the lock, or when only planning',
 	t.is((await repair.plan(set))[0]?.resolution?.winner.server, uuidOf(1));
 	t.deepEqual([...locked.operations, ...operations], []);
 	t.deepEqual(await createFakeBricks({}).repair.plan(set), []);
-	const healed = createFakeBricks({});
-	healed.problems.set('split-brain', reasonFor.splitBrain(1));
+	const healed = createFakeBricks(files);
+	await healed.repair.run(set);
+	t.true(healed.problems.has('split-brain'));
+	Object.assign(healed.options.port, {listUnhealed: async () => Promise.resolve([])});
 	t.deepEqual(await healed.repair.run(set), {findings: [], links: 0});
-	t.is(healed.problems.size, 0);
+	t.is(healed.problems.values().length, 0);
 });
 
 test('unblocks a missing symbolic link whose metadata is blamed', async t => {
@@ -261,7 +275,7 @@ test('reports a heal as stalled once two checks have found the same replicas', a
 	);
 	t.regex(log.at(-1)!, /no progress: \/secret: .* on h2/);
 	repair.clearStalled();
-	t.is(problems.size, 0);
+	t.is(problems.values().length, 0);
 });
 
 test('names a stalled heal while a split brain awaits the admin', async t => {
