@@ -203,9 +203,8 @@ export class Components {
 
 	/** Reports calls that fail to the admin, and calls that hang to the config servers (invariant P21). */
 	#checkCalls(): void {
-		const {node, loop, cluster} = this;
+		const {node, cluster} = this;
 		const {recentFailure, longestRunningMs = 0} = this.#overlay?.stats() ?? {};
-		if (node.problems.has('calls') !== (recentFailure !== undefined)) loop.requestTick();
 		this.#setCallsProblem(recentFailure === undefined ? undefined : reasonFor.callsFailing(recentFailure));
 		cluster.trust.reportIfBlocked(Math.max(longestRunningMs, node.current?.longestRunningMs?.() ?? 0));
 	}

@@ -305,6 +305,8 @@ export const startDaemon = async (
 	const socketsFree = onMounted(overlay.layout, handover?.generation ?? 0);
 	if (config.backend.kind === 'gluster') await startCluster(daemon, handover);
 	else await startLocal(daemon, config.backend.directory);
+	// Not earlier, because a tick would start the control loop.
+	node.problems.changed.subscribe(() => components.loop.requestTick());
 	listener.listenWhen(socketsFree);
 	if (handover !== undefined) await cluster.plugins.load();
 	cluster.plugins.start();
