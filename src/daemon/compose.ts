@@ -240,8 +240,8 @@ export class Components {
 			steady: () => this.loop.isSteady,
 			scaleInterval: intervalMs => this.node.scaleInterval(intervalMs, 'the cluster'),
 			changing: () =>
-				this.node.changing && this.node.acting === undefined
-					? (this.node.lastCoordinator ?? 'unknown')
+				this.node.changing && this.node.coordination.acting === undefined
+					? (this.node.coordination.lastCoordinator ?? 'unknown')
 					: undefined,
 		});
 	}

@@ -7,7 +7,7 @@ import {TaskEvent, TaskRunner} from '../system/util/tasks.ts';
 import {HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
-import {type NodeUuid, type SetId} from '../membership/ids.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
@@ -22,6 +22,7 @@ import {
 	type PeerPort,
 	type SeedPort,
 } from './ports.ts';
+import {Coordination} from './reconfigure/coordination.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {listConnected, type ProbeResult} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
@@ -78,6 +79,7 @@ export class ControllerState {
 	readonly gateChanged = new TaskEvent();
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
+	readonly coordination: Coordination;
 	readonly problems = new Problems();
 	readonly brick = new BrickState(this.problems, () => this.state?.brick?.directory);
 	/** Reports why no mount is usable. */
@@ -107,14 +109,6 @@ export class ControllerState {
 	 * will be available for a while. Set by the controller.
 	 */
 	onMountChange: () => void = () => undefined;
-	/** The target set of the change that this node is coordinating. */
-	acting: SetId | undefined;
-	/** The target set of the last change whose finalization found the decision `go`. */
-	decidedTarget: SetId | undefined;
-	/** The node that last sent a request for a change of the server set. */
-	lastCoordinator: NodeUuid | undefined;
-	/** When the pending change was recorded, or a node last reported it or sent a request for it. */
-	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;
 	readonly #lock = pLimit(1);
@@ -130,7 +124,7 @@ export class ControllerState {
 		this.switching = new SwitchoverTracker(ports);
 		this.state = ports.stateStore.read();
 		this.#lockCheck = ports.lockCheck?.previous;
-		this.coordinatorSeenAtMs = ports.now();
+		this.coordination = new Coordination(ports);
 	}
 
 	/** Whether a peer has reported a later epoch of this set's filesystem. */
@@ -141,7 +135,7 @@ export class ControllerState {
 
 	/** Whether a server set change is under way, as far as this node knows. */
 	get changing(): boolean {
-		return this.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
+		return this.coordination.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
 	}
 
 	/**
@@ -261,7 +255,7 @@ export class ControllerState {
 			const result = vote({set, closed, pending}, change, request);
 			const {voter} = result;
 			({response} = result);
-			if (voter.pending?.change !== pending?.change) this.coordinatorSeenAtMs = this.ports.now();
+			if (voter.pending?.change !== pending?.change) this.coordination.recordProgress();
 			const isChanged = voter.pending !== pending || voter.closed !== closed || voter.set !== set;
 			return isChanged ? {...state, ...voter} : state;
 		});

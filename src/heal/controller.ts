@@ -176,8 +176,8 @@ export class Controller {
 		this.#trustsReports = trustsReports;
 		const pending = node.state?.pending;
 		if (pending != null && clusterView().activeChanges.includes(computeSetId(pending.change.to)))
-			node.coordinatorSeenAtMs = node.ports.now();
-		if (node.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
+			node.coordination.recordProgress();
+		if (node.coordination.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
 		// A mount of an older set is fenced, and only a probe closes the gate (invariant I2).
 		if (areServersHealthy && node.highestKnownEpoch <= (node.current?.set?.epoch ?? 0)) this.#startTick();
 		else this.requestTick();

@@ -47,7 +47,7 @@ test('restarts a brick during a change only if it is missing on two consecutive 
 	const {node, loop} = cluster.daemon(1);
 	void node.runExclusive(0, async () => new Promise(() => undefined));
 	await clock.settled(prepareForChange(node, JOIN), 5000);
-	node.coordinatorSeenAtMs = clock.now();
+	node.coordination.recordProgress();
 	const tick = async (): Promise<unknown> => clock.settled(loop.tickNow(), 1000);
 	await tick();
 	t.is(machines[0]!.brick, undefined);

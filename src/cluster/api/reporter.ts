@@ -74,7 +74,7 @@ export const buildStatusReport = ({
 		set,
 		closed: node.state?.closed ?? 0,
 		keyring: keyring?.(),
-		acting: node.acting,
+		acting: node.coordination.acting,
 		serving: set !== null && hasServer(set, node.self),
 		brick:
 			brick === null || set === null

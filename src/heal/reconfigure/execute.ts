@@ -51,7 +51,7 @@ export const executePlan = async (
 	const {steps} = plan;
 	const reported = steps.filter(({kind}) => kind !== 'unlock');
 	// No other node finalizes the change while the status report shows this.
-	node.acting = computeSetId(plan.to);
+	node.coordination.beginActing(computeSetId(plan.to));
 	try {
 		for (const [i, step] of steps.entries()) {
 			const text = describeStep(step, formatNode);
@@ -66,8 +66,8 @@ export const executePlan = async (
 		node.ports.log(`the change failed: ${describeError(error)}`);
 		if (!(await finalizeFailedChange(context))) throw explainDisconnect(context, error);
 	} finally {
-		node.acting = undefined;
-		node.coordinatorSeenAtMs = node.ports.now();
+		node.coordination.endActing();
+		node.coordination.recordProgress();
 		node.switching.markAbandoned();
 		controller.requestTick();
 	}

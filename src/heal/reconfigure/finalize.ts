@@ -28,11 +28,11 @@ export const finalizeChange = async (
 	const target = computeSetId(change.to);
 	// Each ballot postpones the finalization by the other servers, which must take over if the completion keeps failing.
 	// A running command does repeat its ballot, to learn whether the others have switched over.
-	const skipsBallot = node.decidedTarget === target && node.acting === undefined;
+	const skipsBallot = node.coordination.isDecided(target) && node.coordination.acting === undefined;
 	const decision = skipsBallot ? 'go' : await obtainDecision(node, change);
 	node.ports.log(`outcome of the change to epoch ${change.to.epoch}: ${decision}`);
 	if (decision === 'go') {
-		node.decidedTarget = target;
+		node.coordination.recordDecided(target);
 		await completeChange(node, change);
 	}
 	if (decision === 'abort') {
@@ -140,11 +140,11 @@ const ORPHANED_STAGGER_MS = 2500;
 /** Whether this node must finalize its pending change, because no coordinator has reported it for several seconds. */
 export const isOrphaned = (node: ControllerState): boolean => {
 	const pending = node.state?.pending;
-	if (pending == null || node.acting !== undefined) return false;
+	if (pending == null || node.coordination.acting !== undefined) return false;
 	const {servers} = pending.change.from;
 	const rank = servers.findIndex(server => server.uuid === node.self);
 	const timeoutMs = ORPHANED_MS + (rank < 0 ? servers.length : rank) * ORPHANED_STAGGER_MS;
-	return node.ports.now() - node.coordinatorSeenAtMs > timeoutMs;
+	return node.coordination.silentForMs > timeoutMs;
 };
 
 /**

@@ -68,7 +68,7 @@ export class PeerHandler {
 		const node = this.#node;
 		requireSameFilesystem(node, set);
 		if (turnMs !== undefined && node.defer(set, reason, turnMs)) {
-			node.lastCoordinator = from;
+			node.coordination.recordRequest(from);
 			node.ports.log(`another node is changing the server set: ${node.switching.why}`);
 			this.#requestTick();
 			return {defers: true};
@@ -80,7 +80,7 @@ export class PeerHandler {
 	/** Closes the write gate and drains the mutations in flight. */
 	async switching({set, reason, from}: Request): Promise<Record<string, never>> {
 		requireSameFilesystem(this.#node, set);
-		this.#node.lastCoordinator = from;
+		this.#node.coordination.recordRequest(from);
 		this.#node.ports.log(`another node is changing the server set: ${reason}`);
 		await this.#node.closeForSwitch(set, reason);
 		return {};
@@ -114,8 +114,8 @@ export class PeerHandler {
 			);
 		// Requests for a competing attempt are repeated until the pending one is finalized, so they must not delay that.
 		const pending = node.state?.pending?.change.to;
-		if (pending !== undefined && isSameSet(pending, change.to)) node.coordinatorSeenAtMs = node.ports.now();
-		node.lastCoordinator = from;
+		if (pending !== undefined && isSameSet(pending, change.to)) node.coordination.recordProgress();
+		node.coordination.recordRequest(from);
 		switch (question.kind) {
 			case 'prepare':
 				return node.runExclusive(LOCK_WAIT_MS, async () => {

@@ -304,7 +304,7 @@ export class Recovery {
 		};
 		const oldBrick = node.state?.brick?.directory;
 		// Peers see this in the status report, and start no recovery of their own.
-		node.acting = computeSetId(set);
+		node.coordination.beginActing(computeSetId(set));
 		try {
 			await beginStep('fetch', `Reading ${source}`);
 			await rm(directories.work, {recursive: true, force: true});
@@ -330,7 +330,7 @@ export class Recovery {
 				await node.updateState(() => toRecoveredState(set, directory));
 			});
 		} finally {
-			node.acting = undefined;
+			node.coordination.endActing();
 			await rm(directories.work, {recursive: true, force: true}).catch(() => undefined);
 		}
 		await beginStep('archive', 'Archiving the old data of this node');
