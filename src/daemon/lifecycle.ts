@@ -151,7 +151,7 @@ const startCluster = async (
 		loop.takeOver(handover?.heals);
 	} catch (error) {
 		log(`cannot reuse the private mount of the previous hekafsd: ${describeError(error)}`);
-		node.current = undefined;
+		node.mount.use(undefined);
 		// Do not wait: unmounting takes seconds while clients have files open, and would delay health checks.
 		void current?.end();
 	}
@@ -170,8 +170,9 @@ const startLocal = async (
 	{components: {node, loop}, overlay}: MountedDaemon,
 	directory: string,
 ): Promise<void> => {
-	node.current = new LocalMount(directory);
-	await overlay.switchTo(node.current.generation, {path: node.current.path});
+	const mount = new LocalMount(directory);
+	node.mount.use(mount);
+	await overlay.switchTo(mount.generation, {path: mount.path});
 	loop.takeOver(undefined);
 	await loop.tickNow();
 	await waitForFirstDecision(node);
@@ -291,7 +292,7 @@ export const startDaemon = async (
 	stack.add(() => cluster.plugins.stop());
 	if (handover !== undefined) {
 		const set = node.state?.set;
-		node.current = set && (await gluster.find(set, handover.generation, handover.wasKilled));
+		node.mount.use(set && (await gluster.find(set, handover.generation, handover.wasKilled)));
 		// A leftover mount may belong to a different server set.
 		if (node.current === undefined) await cleanStale(config.run, {keep: serverPidFiles(config)});
 		// Writers wait for the first probe.

@@ -13,6 +13,7 @@ import {type ServerSet, computeSetId} from '../membership/server-set.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {pollUntil, withTimeout} from '../system/util/wait.ts';
 import {BrickState} from './brick-state.ts';
+import {MountState} from './mount-state.ts';
 import {Problems} from './problems.ts';
 import {
 	type BrickPort,
@@ -80,17 +81,12 @@ export class ControllerState {
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
 	readonly coordination: Coordination;
+	readonly mount: MountState;
 	readonly problems = new Problems();
 	readonly brick = new BrickState(this.problems, () => this.state?.brick?.directory);
 	/** Reports why no mount is usable. */
 	readonly setMountProblem = this.problems.claim('mount');
 	state: NodeState | undefined;
-	current: GenerationMount | undefined;
-	probe: ProbeResult | undefined;
-	/** The latest probe of a mount of the known server set that is not in use yet. */
-	trialProbe: ProbeResult | undefined;
-	/** When the current mount last responded. */
-	respondedAtMs = 0;
 	/** The number of members including this node, as of the last round of discovery. */
 	clusterSize = 1;
 	/** The highest epoch reported by any peer. Waiting for a mount of an older one is pointless. */
@@ -104,11 +100,6 @@ export class ControllerState {
 	 * during a server set change. Relative to the root.
 	 */
 	readonly conflictingPaths = new Set<BytePath>();
-	/**
-	 * Makes the controller update the gate at once. Called after a switchover, and when the node detects that no mount
-	 * will be available for a while. Set by the controller.
-	 */
-	onMountChange: () => void = () => undefined;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;
 	readonly #lock = pLimit(1);
@@ -121,10 +112,19 @@ export class ControllerState {
 		this.self = self;
 		this.ports = ports;
 		this.tasks = new TaskRunner(ports, text => ports.log(text));
+		this.mount = new MountState(ports);
 		this.switching = new SwitchoverTracker(ports);
 		this.state = ports.stateStore.read();
 		this.#lockCheck = ports.lockCheck?.previous;
 		this.coordination = new Coordination(ports);
+	}
+
+	get current(): GenerationMount | undefined {
+		return this.mount.current;
+	}
+
+	get probe(): ProbeResult | undefined {
+		return this.mount.probe;
 	}
 
 	/** Whether a peer has reported a later epoch of this set's filesystem. */
@@ -182,12 +182,12 @@ export class ControllerState {
 
 	/** See `listConnected`. While nothing is mounted, a trial mount shows the servers, even one that they cannot serve yet. */
 	get connectedServers(): ReadonlySet<NodeUuid> | undefined {
-		return listConnected(this.current === undefined ? this.trialProbe : this.probe);
+		return listConnected(this.current === undefined ? this.mount.trialProbe : this.probe);
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */
 	get unresponsiveForMs(): number {
-		return this.probe?.kind === 'silent' ? this.ports.now() - this.respondedAtMs : 0;
+		return this.probe?.kind === 'silent' ? this.ports.now() - this.mount.respondedAtMs : 0;
 	}
 
 	/** Whether the brick must stay stopped: it is archived, rolled back or withdrawn, or its disk is full. */
@@ -281,7 +281,7 @@ export class ControllerState {
 		if (!canDefer || this.busy || !this.isIdle || overlay.hasLocks()) return false;
 		const text = `${why}; this node is idle and switches over within ${Math.ceil(delayMs / 1000)} s, or on first use`;
 		this.switching.begin(text, computeSetId(to), SWITCHING_LIMIT_MS, delayMs);
-		this.onMountChange();
+		this.mount.changed.emit();
 		// A fenced client reconnects every 3 s, and fifty of them saturate the bricks (GLUSTER.md G38).
 		void this.current?.kill?.();
 		return true;

@@ -99,11 +99,11 @@ export class Controller {
 		this.#readSource = new ReadSourceSelector(options.node);
 		this.#heals = new HealCounter(options.repair);
 		this.quorum = new HealedQuorum(options.node);
-		options.node.onMountChange = () => {
+		options.node.mount.changed.subscribe(() => {
 			this.#heals.invalidate(); // A count from another set means nothing.
 			this.#sockets = undefined;
 			this.#updateGate();
-		};
+		});
 		this.#decision = decideGate(this.#observeState());
 	}
 
@@ -143,7 +143,7 @@ export class Controller {
 		const {node} = this.#options;
 		const {current} = node;
 		// Restart the timeout: on a slow machine, startup alone can take longer than a mount may be unresponsive.
-		node.respondedAtMs = node.ports.now();
+		node.mount.restartTimeout();
 		if (heals === undefined || current?.set === undefined) return;
 		this.#heals.restore(heals);
 		this.#previouslyUp = new Set(current.set.servers.map(({uuid}) => uuid));
@@ -320,7 +320,7 @@ export class Controller {
 		if (node.switching.isDeferred) {
 			// No client has waited yet. The timeouts for writes and for the mirror fallback start when the deferral ends.
 			node.ports.gate.restartWait();
-			node.respondedAtMs = node.ports.now();
+			node.mount.restartTimeout();
 			if (node.isIdle && !node.switching.isDue) return;
 			node.resume();
 		}
@@ -338,9 +338,14 @@ export class Controller {
 		const mount = node.current;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
-			node.probe = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
+			node.mount.recordProbe({
+				kind: 'failed',
+				problem: this.notJoined.text,
+				set: mount.set,
+				reachable: new Set(),
+			});
 		// Keeps the writers' timeout from starting more than one tick before a failure is seen.
-		else if (this.#isProbeRecent) node.respondedAtMs = node.ports.now();
+		else if (this.#isProbeRecent) node.mount.restartTimeout();
 		else if (mount !== undefined) {
 			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
@@ -349,9 +354,8 @@ export class Controller {
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
-				node.probe = probe;
+				node.mount.recordProbe(probe);
 				this.#sockets = inodes && {pid: mount.clientPid!, inodes};
-				if (probe.kind === 'seen' || probe.kind === 'local') node.respondedAtMs = node.ports.now();
 				node.switching.recordProbe(probe);
 			}
 		}
@@ -537,7 +541,7 @@ export class Controller {
 		return {
 			probe: node.current === undefined ? undefined : node.probe,
 			unresponsiveForMs: node.unresponsiveForMs,
-			failedForMs: node.ports.now() - node.respondedAtMs,
+			failedForMs: node.ports.now() - node.mount.respondedAtMs,
 			ownServer: localServerUuid(node),
 			switching: node.switching.why,
 			stopping: this.#stopping,

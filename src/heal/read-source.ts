@@ -85,7 +85,7 @@ export class ReadSourceSelector {
 	 * generation.
 	 */
 	choose(): void {
-		const {current, probe, ports, problems, switching, respondedAtMs} = this.#node;
+		const {current, probe, ports, problems, switching, mount} = this.#node;
 		const {mirror, problem} = ports.overlay.mirrorState();
 		this.#source = chooseReadSource({
 			probe: current === undefined ? undefined : probe,
@@ -93,7 +93,7 @@ export class ReadSourceSelector {
 			runningForMs: ports.now() - this.#startedAtMs,
 			mountFailed: problems.has('mount'),
 			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
-			unresponsiveForMs: ports.now() - respondedAtMs,
+			unresponsiveForMs: ports.now() - mount.respondedAtMs,
 			ownServer: localServerUuid(this.#node),
 		});
 		if (this.#source === 'mount') ports.overlay.serveMount();

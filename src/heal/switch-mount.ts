@@ -150,9 +150,8 @@ const waitUntilReconnected = async (node: ControllerState, cancel: AbortSignal):
 		// Discard the result of an older generation (invariant I6).
 		if (cancel.aborted || node.current !== current) return;
 		if (probe.kind === 'seen' && verifyMount(probe.view).kind === 'agreed') {
-			node.probe = probe;
-			node.respondedAtMs = node.ports.now();
-			node.onMountChange();
+			node.mount.recordProbe(probe);
+			node.mount.changed.emit();
 			return;
 		}
 		await sleep(node.ports, PROBE_INTERVAL_MS);
@@ -209,7 +208,7 @@ export const waitUntilVerified = async (
 	for (;;) {
 		const probe = await probeMount(mount);
 		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
-		if (node.state !== undefined && isSameSet(mount.set!, node.state.set)) node.trialProbe = probe;
+		if (node.state !== undefined && isSameSet(mount.set!, node.state.set)) node.mount.recordTrialProbe(probe);
 		const verdict: Verdict = probe.kind === 'seen' ? verifyMount(probe.view) : {kind: 'unknown', reasons: []};
 		if (verdict.kind !== 'unknown' || shouldStop(probe)) return {probe, verdict};
 		const missing = reportMissingServers(node, probe, node.ports.now() - startMs);
@@ -253,7 +252,7 @@ const reportMissingServers = (
 	if (probe.reachable.size === probe.set.servers.length) return undefined;
 	const reason = explainFailure(probe);
 	node.setMountProblem(reason);
-	node.onMountChange();
+	node.mount.changed.emit();
 	return reason;
 };
 
@@ -276,16 +275,15 @@ export const activateMount = async (
 		await mount.end();
 		throw error;
 	}
-	node.current = mount;
+	node.mount.use(mount);
 	// Do this before anything that can throw, because no other reference to the old mount remains.
 	if (old !== undefined) void old.end();
-	node.probe = probe;
-	node.respondedAtMs = node.ports.now();
+	node.mount.recordProbe(probe);
 	await persistVerified(node, set);
 	node.setMountProblem(undefined);
 	node.switching.end();
 	// Opens the gate.
-	node.onMountChange();
+	node.mount.changed.emit();
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 

@@ -48,7 +48,7 @@ const abandonFilesystem = async (context: TrustContext, check: () => Promise<voi
 		await check();
 		const archived = brick === null ? '' : `; ${describeArchive(await archiveBrick(node, brick.directory))}`;
 		await node.updateState(() => undefined);
-		node.probe = undefined;
+		node.mount.recordProbe(undefined);
 		node.ports.log(`abandoned the filesystem ${set.filesystemId}${archived}`);
 	} finally {
 		node.switching.end();

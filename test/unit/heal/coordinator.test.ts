@@ -184,7 +184,7 @@ test('waits for a server that is restarting its brick when a change begins', asy
 	const atStep = async (at: string): Promise<void> => {
 		if (at !== 'before:requireHealthy' || restarts > 0 || node.probe?.kind !== 'seen') return;
 		restarts++;
-		node.probe = {...node.probe, view: {...node.probe.view, up: new Set([uuidOf(1)])}};
+		node.mount.recordProbe({...node.probe, view: {...node.probe.view, up: new Set([uuidOf(1)])}});
 	};
 	Object.assign(node.ports, {atStep});
 	await run.require({kind: 'serve', node: 3});

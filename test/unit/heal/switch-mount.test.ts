@@ -65,10 +65,12 @@ const race = async (
 		now: clock.now,
 		after: clock.after,
 	} as unknown as ControllerPorts);
-	node.current = mountAt(1, beganMs + times.old);
-	node.probe = times.isRecovered === true ? {kind: 'local'} : await probeMount(mountAt(0, Infinity));
+	node.mount.use(mountAt(1, beganMs + times.old));
+	node.mount.recordProbe(
+		times.isRecovered === true ? {kind: 'local'} : await probeMount(mountAt(0, Infinity)),
+	);
 	let afterMs = NaN;
-	node.onMountChange = () => (afterMs = clock.now() - beganMs);
+	node.mount.changed.subscribe(() => (afterMs = clock.now() - beganMs));
 	const done = reconnect(node, SET).then(
 		() => undefined,
 		(error: unknown) => error,
@@ -76,7 +78,7 @@ const race = async (
 	if (times.newerSet !== undefined)
 		clock.after(times.newerSet, () => (node.highestKnownEpoch = SET.epoch + 1));
 	await clock.advance(60_000);
-	const inUse = node.current.generation;
+	const inUse = node.current!.generation;
 	t.is(ended.length, mounted - 1, 'every other mount was unmounted');
 	t.false(ended.includes(inUse));
 	return {inUse, afterMs, failed: await done};

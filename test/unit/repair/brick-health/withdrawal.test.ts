@@ -23,7 +23,7 @@ import {setOf, uuidOf, uuids} from '../../../support/sets.ts';
 const TICK_MS = 1000;
 
 class Server {
-	readonly node: BrickWithdrawalOptions['node'] & {changing: boolean};
+	readonly node: BrickWithdrawalOptions['node'] & {changing: boolean; probe: ProbeResult | undefined};
 	readonly withdrawal: BrickWithdrawal;
 	fault: DiskFault['kind'] | undefined;
 	link: 'sound' | 'small packets only' | 'down' = 'sound';
