@@ -151,7 +151,7 @@ const startCluster = async (
 		loop.takeOver(handover?.heals);
 	} catch (error) {
 		log(`cannot reuse the private mount of the previous hekafsd: ${describeError(error)}`);
-		node.current = undefined;
+		node.mount.use(undefined);
 		// Do not wait: unmounting takes seconds while clients have files open, and would delay health checks.
 		void current?.end();
 	}
@@ -161,7 +161,7 @@ const startCluster = async (
 	if (node.current !== undefined) await waitForFirstDecision(node);
 	overlay.resume();
 	discovery.start(node.tasks, async peers => components.onDiscovery(peers));
-	for (const task of Object.values(repair.tasks)) task.start();
+	repair.start();
 	if (config.watchers) inotifyReplay.start(handover?.atMs, previousReplay);
 };
 
@@ -170,8 +170,9 @@ const startLocal = async (
 	{components: {node, loop}, overlay}: MountedDaemon,
 	directory: string,
 ): Promise<void> => {
-	node.current = new LocalMount(directory);
-	await overlay.switchTo(node.current.generation, {path: node.current.path});
+	const mount = new LocalMount(directory);
+	node.mount.use(mount);
+	await overlay.switchTo(mount.generation, {path: mount.path});
 	loop.takeOver(undefined);
 	await loop.tickNow();
 	await waitForFirstDecision(node);
@@ -230,9 +231,8 @@ const stop = async ({config, components, overlay, listener}: MountedDaemon): Pro
 		'inotify replay': () => inotifyReplay.stop(),
 		discovery: () => discovery.stop(),
 		'the keyring': () => cluster.trust.stop(),
-		...Object.fromEntries(
-			Object.entries(repair.tasks).map(([name, task]) => [name, async () => task.stop()]),
-		),
+		'the repairs': () => repair.stop(),
+		'rollback detection': () => repair.rollbackDetector.persist(),
 		'the control loop': () => loop.stop(),
 		'the mirror': () => store.mirror?.stop(),
 		'the status': () => cluster.reporter.publish(),
@@ -291,7 +291,7 @@ export const startDaemon = async (
 	stack.add(() => cluster.plugins.stop());
 	if (handover !== undefined) {
 		const set = node.state?.set;
-		node.current = set && (await gluster.find(set, handover.generation, handover.wasKilled));
+		node.mount.use(set && (await gluster.find(set, handover.generation, handover.wasKilled)));
 		// A leftover mount may belong to a different server set.
 		if (node.current === undefined) await cleanStale(config.run, {keep: serverPidFiles(config)});
 		// Writers wait for the first probe.
@@ -305,6 +305,8 @@ export const startDaemon = async (
 	const socketsFree = onMounted(overlay.layout, handover?.generation ?? 0);
 	if (config.backend.kind === 'gluster') await startCluster(daemon, handover);
 	else await startLocal(daemon, config.backend.directory);
+	// Not earlier, because a tick would start the control loop.
+	node.problems.changed.subscribe(() => components.loop.requestTick());
 	listener.listenWhen(socketsFree);
 	if (handover !== undefined) await cluster.plugins.load();
 	cluster.plugins.start();

@@ -7,13 +7,14 @@ import {TaskEvent, TaskRunner} from '../system/util/tasks.ts';
 import {HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
-import {type NodeUuid, type SetId} from '../membership/ids.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
-import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, computeSetId} from '../membership/server-set.ts';
-import {type BrickSpace} from '../membership/space.ts';
 import {type VoteResponse, type VoteRequest, vote} from '../membership/vote.ts';
 import {pollUntil, withTimeout} from '../system/util/wait.ts';
+import {BrickState} from './brick-state.ts';
+import {MountState} from './mount-state.ts';
+import {Problems} from './problems.ts';
 import {
 	type BrickPort,
 	type GenerationMount,
@@ -22,6 +23,7 @@ import {
 	type PeerPort,
 	type SeedPort,
 } from './ports.ts';
+import {Coordination} from './reconfigure/coordination.ts';
 import {type LockCheckStore, type LockCheck} from './reconfigure/lock-check.ts';
 import {listConnected, type ProbeResult} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
@@ -75,68 +77,26 @@ export class ControllerState {
 	readonly gateChanged = new TaskEvent();
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
+	readonly coordination: Coordination;
+	readonly mount: MountState;
+	readonly problems = new Problems();
+	readonly brick = new BrickState(this.problems, () => this.state?.brick?.directory);
+	/** Reports why no mount is usable. */
+	readonly setMountProblem = this.problems.claim('mount');
 	state: NodeState | undefined;
-	current: GenerationMount | undefined;
-	probe: ProbeResult | undefined;
-	/** The latest probe of a mount of the known server set that is not in use yet. */
-	trialProbe: ProbeResult | undefined;
-	/** When the current mount last responded. */
-	respondedAtMs = 0;
 	/** The number of members including this node, as of the last round of discovery. */
 	clusterSize = 1;
 	/** The highest epoch reported by any peer. Waiting for a mount of an older one is pointless. */
 	highestKnownEpoch = 0;
 	/** Whether this process has polled its peers. Until then it may have missed a newer set. */
 	polled = false;
-	/**
-	 * The brick directory that is being archived, or was. It is not started, even if the state file names it, until it
-	 * is recreated.
-	 */
-	archivedBrick: string | undefined;
 	/** The last reconcile action and its error, if it failed. */
 	lastFailure: {readonly description: string; readonly text: string} | undefined;
-	/** Whether the brick's disk is full, which keeps the brick stopped. */
-	diskFull = false;
-	/** The brick directory that is out of service because of its disk or link (src/repair/brick-health/withdrawal.ts). */
-	withdrawnBrick: string | undefined;
-	/** The last measurement of the brick's disk; undefined without a brick. */
-	space: BrickSpace | undefined;
-	/** The brick directory that was rolled back (membership/rollback-stamp.ts). It is never served again. */
-	rolledBackBrick: string | undefined;
 	/**
 	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
 	 * during a server set change. Relative to the root.
 	 */
 	readonly conflictingPaths = new Set<BytePath>();
-	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
-	readonly problems = new Map<
-		| 'brick'
-		| 'calls'
-		| 'disk'
-		| 'history'
-		| 'mirror'
-		| 'discovery'
-		| 'heal-stalled'
-		| 'mount'
-		| 'port'
-		| 'scrub'
-		| 'self-heal'
-		| 'split-brain',
-		Reason
-	>();
-	/**
-	 * Makes the controller update the gate at once. Called after a switchover, and when the node detects that no mount
-	 * will be available for a while. Set by the controller.
-	 */
-	onMountChange: () => void = () => undefined;
-	/** The target set of the change that this node is coordinating. */
-	acting: SetId | undefined;
-	/** The target set of the last change whose finalization found the decision `go`. */
-	decidedTarget: SetId | undefined;
-	/** The node that last sent a request for a change of the server set. */
-	lastCoordinator: NodeUuid | undefined;
-	/** When the pending change was recorded, or a node last reported it or sent a request for it. */
-	coordinatorSeenAtMs: number;
 	/** The latest change before which this node's locks were checked. */
 	#lockCheck: LockCheck | undefined;
 	readonly #lock = pLimit(1);
@@ -149,10 +109,19 @@ export class ControllerState {
 		this.self = self;
 		this.ports = ports;
 		this.tasks = new TaskRunner(ports, text => ports.log(text));
+		this.mount = new MountState(ports);
 		this.switching = new SwitchoverTracker(ports);
 		this.state = ports.stateStore.read();
 		this.#lockCheck = ports.lockCheck?.previous;
-		this.coordinatorSeenAtMs = ports.now();
+		this.coordination = new Coordination(ports);
+	}
+
+	get current(): GenerationMount | undefined {
+		return this.mount.current;
+	}
+
+	get probe(): ProbeResult | undefined {
+		return this.mount.probe;
 	}
 
 	/** Whether a peer has reported a later epoch of this set's filesystem. */
@@ -163,7 +132,7 @@ export class ControllerState {
 
 	/** Whether a server set change is under way, as far as this node knows. */
 	get changing(): boolean {
-		return this.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
+		return this.coordination.acting !== undefined || this.state?.pending != null || this.switching.inProgress;
 	}
 
 	/**
@@ -210,22 +179,17 @@ export class ControllerState {
 
 	/** See `listConnected`. While nothing is mounted, a trial mount shows the servers, even one that they cannot serve yet. */
 	get connectedServers(): ReadonlySet<NodeUuid> | undefined {
-		return listConnected(this.current === undefined ? this.trialProbe : this.probe);
+		return listConnected(this.current === undefined ? this.mount.trialProbe : this.probe);
 	}
 
 	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */
 	get unresponsiveForMs(): number {
-		return this.probe?.kind === 'silent' ? this.ports.now() - this.respondedAtMs : 0;
+		return this.probe?.kind === 'silent' ? this.ports.now() - this.mount.respondedAtMs : 0;
 	}
 
 	/** Whether the brick must stay stopped: it is archived, rolled back or withdrawn, or its disk is full. */
 	get mustKeepBrickStopped(): boolean {
-		const directory = this.state?.brick?.directory;
-		return (
-			this.diskFull ||
-			(directory !== undefined &&
-				[this.archivedBrick, this.rolledBackBrick, this.withdrawnBrick].includes(directory))
-		);
+		return !this.brick.mayRun;
 	}
 
 	/**
@@ -288,7 +252,7 @@ export class ControllerState {
 			const result = vote({set, closed, pending}, change, request);
 			const {voter} = result;
 			({response} = result);
-			if (voter.pending?.change !== pending?.change) this.coordinatorSeenAtMs = this.ports.now();
+			if (voter.pending?.change !== pending?.change) this.coordination.recordProgress();
 			const isChanged = voter.pending !== pending || voter.closed !== closed || voter.set !== set;
 			return isChanged ? {...state, ...voter} : state;
 		});
@@ -314,7 +278,7 @@ export class ControllerState {
 		if (!canDefer || this.busy || !this.isIdle || overlay.hasLocks()) return false;
 		const text = `${why}; this node is idle and switches over within ${Math.ceil(delayMs / 1000)} s, or on first use`;
 		this.switching.begin(text, computeSetId(to), SWITCHING_LIMIT_MS, delayMs);
-		this.onMountChange();
+		this.mount.changed.emit();
 		// A fenced client reconnects every 3 s, and fifty of them saturate the bricks (GLUSTER.md G38).
 		void this.current?.kill?.();
 		return true;

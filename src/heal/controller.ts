@@ -109,11 +109,11 @@ export class Controller {
 			this.#heals.expedite();
 			this.#startTick();
 		});
-		options.node.onMountChange = () => {
+		options.node.mount.changed.subscribe(() => {
 			this.#heals.invalidate(); // A count from another set means nothing.
 			this.#sockets = undefined;
 			this.#updateGate();
-		};
+		});
 		this.#decision = decideGate(this.#observeState());
 	}
 
@@ -153,7 +153,7 @@ export class Controller {
 		const {node} = this.#options;
 		const {current} = node;
 		// Restart the timeout: on a slow machine, startup alone can take longer than a mount may be unresponsive.
-		node.respondedAtMs = node.ports.now();
+		node.mount.restartTimeout();
 		if (heals === undefined || current?.set === undefined) return;
 		this.#heals.restore(heals);
 		this.#previouslyUp = new Set(current.set.servers.map(({uuid}) => uuid));
@@ -187,8 +187,8 @@ export class Controller {
 		this.#trustsReports = trustsReports;
 		const pending = node.state?.pending;
 		if (pending != null && clusterView().activeChanges.includes(computeSetId(pending.change.to)))
-			node.coordinatorSeenAtMs = node.ports.now();
-		if (node.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
+			node.coordination.recordProgress();
+		if (node.coordination.acting === undefined) node.switching.recordDiscovery(clusterView().activeChanges);
 		// A mount of an older set is fenced, and only a probe closes the gate (invariant I2).
 		if (areServersHealthy && node.highestKnownEpoch <= (node.current?.set?.epoch ?? 0)) this.#startTick();
 		else this.requestTick();
@@ -261,14 +261,14 @@ export class Controller {
 		if (clusterView().notJoined !== undefined) return {kind: 'none'};
 		const {state, probe} = node;
 		const exported = desiredExport(state, node.self);
-		const mayHeal = exported !== undefined && node.withdrawnBrick === undefined;
+		const mayHeal = exported !== undefined && !node.brick.hasHold('withdrawn');
 		return chooseAction({
 			self: node.self,
 			state,
 			brickRunning: await brickMatchesDesiredState(node),
 			brickFailed: node.problems.has('brick'),
 			brickStuck: this.#brickWatch.isStuck,
-			brickRolledBack: state?.brick != null && state.brick.directory === node.rolledBackBrick,
+			brickRolledBack: node.brick.isHeld('rolled-back', state?.brick?.directory),
 			selfHeal:
 				mayHeal && !this.quorum.replica.isHealing ? await node.ports.bricks.findSelfHeal() : 'managed',
 			isOtherServerDown:
@@ -332,7 +332,7 @@ export class Controller {
 		if (node.switching.isDeferred) {
 			// No client has waited yet. The timeouts for writes and for the mirror fallback start when the deferral ends.
 			node.ports.gate.restartWait();
-			node.respondedAtMs = node.ports.now();
+			node.mount.restartTimeout();
 			if (node.isIdle && !node.switching.isDue) return;
 			node.resume();
 		}
@@ -352,9 +352,14 @@ export class Controller {
 		if (!isDeepStrictEqual(sockets, this.#probedSockets)) this.#probedAtMs = -Infinity;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
-			node.probe = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
+			node.mount.recordProbe({
+				kind: 'failed',
+				problem: this.notJoined.text,
+				set: mount.set,
+				reachable: new Set(),
+			});
 		// Keeps the writers' timeout from starting more than one tick before a failure is seen.
-		else if (this.#isProbeRecent) node.respondedAtMs = node.ports.now();
+		else if (this.#isProbeRecent) node.mount.restartTimeout();
 		else if (mount !== undefined) {
 			const isRoutine = this.#probedAtMs > -Infinity && this.#decision.health === 'healthy';
 			this.#probedAtMs = node.ports.now();
@@ -365,9 +370,8 @@ export class Controller {
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
-				node.probe = probe;
+				node.mount.recordProbe(probe);
 				this.#sockets = inodes && {pid: mount.clientPid!, inodes};
-				if (probe.kind === 'seen' || probe.kind === 'local') node.respondedAtMs = node.ports.now();
 				node.switching.recordProbe(probe);
 			}
 		}
@@ -412,8 +416,8 @@ export class Controller {
 		const {node, onDecision, clusterView} = this.#options;
 		// Recording it as a mount problem sends reads to the mirror at once.
 		const {notJoined} = clusterView();
-		if (notJoined !== undefined) node.problems.set('mount', notJoined);
-		else if (node.problems.get('mount') === this.#reportedNotJoined) node.problems.delete('mount');
+		if (notJoined !== undefined) node.setMountProblem(notJoined);
+		else if (node.problems.get('mount') === this.#reportedNotJoined) node.setMountProblem(undefined);
 		this.#reportedNotJoined = notJoined;
 		this.#readSource.choose();
 		this.#trackServers();
@@ -455,7 +459,7 @@ export class Controller {
 			return;
 		}
 		const action = await this.planAction();
-		if (action.kind === 'none' && node.probe?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
+		if (action.kind === 'none' && node.probe?.kind === 'seen') node.setMountProblem(undefined); // The client reconnected.
 		// During a server set change, a node switches over on request, or once no coordinator reports the change. A deferring node
 		// gets no request, so a node without a brick also switches over when a peer has verified the new set.
 		const isFollowing =
@@ -535,7 +539,8 @@ export class Controller {
 	/** Whether this node is still making its first mount, and nothing shows that a quorum is unreachable. */
 	get #expectsFirstMount(): boolean {
 		const {node, clusterView} = this.#options;
-		const {current, state, trialProbe} = node;
+		const {current, state} = node;
+		const {trialProbe} = node.mount;
 		if (current !== undefined || state === undefined || node.ports.now() >= this.#startingUntilMs)
 			return false;
 		const own = localServerUuid(node);
@@ -571,7 +576,7 @@ export class Controller {
 		return {
 			probe: node.current === undefined ? undefined : node.probe,
 			unresponsiveForMs: node.unresponsiveForMs,
-			failedForMs: node.ports.now() - node.respondedAtMs,
+			failedForMs: node.ports.now() - node.mount.respondedAtMs,
 			ownServer: localServerUuid(node),
 			switching: node.switching.why,
 			stopping: this.#stopping,
@@ -590,7 +595,7 @@ export class Controller {
 			bricksDown: clusterView().bricksDown,
 			fullServers: new Set([
 				...(clusterView().fullServers ?? []),
-				...(node.space?.level === 'full' ? [node.self] : []),
+				...(node.brick.space?.level === 'full' ? [node.self] : []),
 			]),
 			notMounted,
 			mounting:

@@ -2,6 +2,7 @@
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
+import {type ProblemSetter} from './problems.ts';
 import {type ProbeResult, isTransientFailure} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
 import {localServerUuid} from './local-brick.ts';
@@ -50,11 +51,13 @@ export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => 
 /** Switches the overlay's reads between the mount and the mirror, and reports the mirror's problems. */
 export class ReadSourceSelector {
 	readonly #node: ControllerState;
+	readonly #setProblem: ProblemSetter;
 	#startedAtMs: number;
 	#source: 'mount' | 'mirror' = 'mount';
 
 	constructor(node: ControllerState) {
 		this.#node = node;
+		this.#setProblem = node.problems.claim('mirror');
 		this.#startedAtMs = node.ports.now();
 	}
 
@@ -68,7 +71,7 @@ export class ReadSourceSelector {
 	 * generation.
 	 */
 	choose(): void {
-		const {current, probe, ports, problems, switching, respondedAtMs} = this.#node;
+		const {current, probe, ports, problems, switching, mount} = this.#node;
 		const {mirror, problem} = ports.overlay.mirrorState();
 		this.#source = chooseReadSource({
 			probe: current === undefined ? undefined : probe,
@@ -76,14 +79,14 @@ export class ReadSourceSelector {
 			runningForMs: ports.now() - this.#startedAtMs,
 			mountFailed: problems.has('mount'),
 			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
-			unresponsiveForMs: ports.now() - respondedAtMs,
+			unresponsiveForMs: ports.now() - mount.respondedAtMs,
 			ownServer: localServerUuid(this.#node),
 		});
 		if (this.#source === 'mount') ports.overlay.serveMount();
 		if (this.#source === 'mirror' && mirror !== undefined)
-			problems.set('mirror', reasonFor.readingMirror(new Date(mirror.checkedMs)));
-		else if (problem !== undefined) problems.set('mirror', reasonFor.mirrorIncomplete(problem));
-		else problems.delete('mirror');
+			this.#setProblem(reasonFor.readingMirror(new Date(mirror.checkedMs)));
+		else if (problem !== undefined) this.#setProblem(reasonFor.mirrorIncomplete(problem));
+		else this.#setProblem(undefined);
 	}
 
 	/** Whether reads go to the mount, or wait for it. */

@@ -149,9 +149,8 @@ const waitUntilReconnected = async (node: ControllerState, cancel: AbortSignal):
 		// Discard the result of an older generation (invariant I6).
 		if (cancel.aborted || node.current !== current) return;
 		if (probe.kind === 'seen' && verifyMount(probe.view).kind === 'agreed') {
-			node.probe = probe;
-			node.respondedAtMs = node.ports.now();
-			node.onMountChange();
+			node.mount.recordProbe(probe);
+			node.mount.changed.emit();
 			return;
 		}
 		await sleep(node.ports, PROBE_INTERVAL_MS);
@@ -203,7 +202,7 @@ export const waitUntilVerified = async (
 	for (;;) {
 		const probe = await probeMount(mount);
 		if (probe.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
-		if (node.state !== undefined && isSameSet(mount.set!, node.state.set)) node.trialProbe = probe;
+		if (node.state !== undefined && isSameSet(mount.set!, node.state.set)) node.mount.recordTrialProbe(probe);
 		const verdict: Verdict = probe.kind === 'seen' ? verifyMount(probe.view) : {kind: 'unknown', reasons: []};
 		if (verdict.kind !== 'unknown' || shouldStop(probe)) return {probe, verdict};
 		const missing = reportMissingServers(node, probe, node.ports.now() - startMs);
@@ -246,8 +245,8 @@ const reportMissingServers = (
 	if (isTransientFailure(probe, failedForMs, localServerUuid(node))) return undefined;
 	if (probe.reachable.size === probe.set.servers.length) return undefined;
 	const reason = explainFailure(probe);
-	node.problems.set('mount', reason);
-	node.onMountChange();
+	node.setMountProblem(reason);
+	node.mount.changed.emit();
 	return reason;
 };
 
@@ -270,16 +269,15 @@ export const activateMount = async (
 		await mount.end();
 		throw error;
 	}
-	node.current = mount;
+	node.mount.use(mount);
 	// Do this before anything that can throw, because no other reference to the old mount remains.
 	if (old !== undefined) void old.end();
-	node.probe = probe;
-	node.respondedAtMs = node.ports.now();
+	node.mount.recordProbe(probe);
 	await persistVerified(node, set);
-	node.problems.delete('mount');
+	node.setMountProblem(undefined);
 	node.switching.end();
 	// Opens the gate.
-	node.onMountChange();
+	node.mount.changed.emit();
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 

@@ -73,13 +73,13 @@ export const buildStatusReport = ({
 		set,
 		closed: node.state?.closed ?? 0,
 		keyring: keyring?.(),
-		acting: node.acting,
+		acting: node.coordination.acting,
 		serving: set !== null && hasServer(set, node.self),
 		brick:
 			brick === null || set === null
 				? null
 				: {running: !node.problems.has('brick'), port: brick.port, epoch: set.epoch},
-		space: node.space,
+		space: node.brick.space,
 		gate: {
 			state: decision.gate,
 			generation: node.current?.generation ?? (0 as Generation),

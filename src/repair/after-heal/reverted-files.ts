@@ -2,6 +2,7 @@
 import {join} from 'node:path';
 import createDebug from 'debug';
 import {ControllerState} from '../../heal/controller-state.ts';
+import {type ProblemSetter} from '../../heal/problems.ts';
 import {toMtimeMs} from '../../store/history/events.ts';
 import {type PathVersion, listPathVersions} from '../../store/history/file-versions.ts';
 import {EXACT_WAIT_MS, History} from '../../store/history/history.ts';
@@ -13,8 +14,9 @@ import {reasonFor} from '../../membership/reasons.ts';
 import {type RevertedFile, type StatusReport} from '../../membership/report.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {type Activity} from '../activity.ts';
 import {type QuarantineItem} from '../quarantine/quarantine-item.ts';
 import {Quarantine} from '../quarantine/quarantine.ts';
 
@@ -31,7 +33,7 @@ export interface RevertedFilesOptions {
 const debug = createDebug('hekafs:repair');
 
 /** A tick reads nothing unless a check is due. */
-const SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 20, maxIntervalMs: 60_000};
+const INTERVAL_MS = 2000;
 /** Covers the heals that the first server has not noticed. */
 const RECHECK_MS = 3_600_000;
 /** Events reach the history some seconds after their time. */
@@ -71,25 +73,23 @@ const isWorldReadable = (timelines: Timelines, {path, attributes}: PathVersion):
  */
 export class RevertedFileDetector {
 	readonly #options: RevertedFilesOptions;
+	readonly #setProblem: ProblemSetter;
 	#found: readonly RevertedFile[] = [];
 	/** The last check that found nothing: the gate's heal epoch, and its start in cluster time. */
 	#clean = {healEpoch: -1, timeMs: 0};
-	#stopLoop: () => void = () => undefined;
 
 	constructor(options: RevertedFilesOptions) {
 		this.#options = options;
+		this.#setProblem = options.node.problems.claim('history');
 	}
 
-	/** Starts the background loop. */
-	start(): void {
-		this.#stopLoop = repeat(this.#options.node.scaleSchedule(SCHEDULE, 'the cluster'), async () =>
-			this.#tick().catch((error: unknown) => debug('cannot check for reverted files: %o', error)),
+	/** Starts the checks. They fail whenever the mount does, which the gate already reports. */
+	start(activity: Activity): Task {
+		return this.#options.node.tasks.run(
+			'check for reverted files',
+			{atLeastEveryMs: () => activity.scaleInterval(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 20, 60_000)},
+			async () => this.#tick().catch((error: unknown) => debug('cannot check for reverted files: %o', error)),
 		);
-	}
-
-	/** Stops the loop. */
-	stop(): void {
-		this.#stopLoop();
 	}
 
 	/** Returns the first findings, for the status report; undefined if there are none. */
@@ -115,8 +115,7 @@ export class RevertedFileDetector {
 		const found = await this.#check(this.#clean.timeMs - OVERLAP_MS, isFirst);
 		if (found.length === 0 && isFirst && isHealed) this.#clean = {healEpoch, timeMs};
 		this.#found = found;
-		if (found.length === 0) node.problems.delete('history');
-		else node.problems.set('history', reasonFor.writeReverted(found.length));
+		this.#setProblem(found.length === 0 ? undefined : reasonFor.writeReverted(found.length));
 	}
 
 	async #check(sinceMs: number, isFirst: boolean): Promise<readonly RevertedFile[]> {

@@ -9,11 +9,12 @@ import {statfs} from 'node:fs/promises';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {classifySpace, describeSpace} from '../../membership/space.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {type Activity} from '../activity.ts';
 
-const SCHEDULE: RepeatSchedule = {intervalMs: 200, maxDutyCycle: 1 / 5, maxIntervalMs: 2000};
-/** Used while so much space is free that the disk can hardly fill up within a second. */
-const SLOW_SCHEDULE: RepeatSchedule = {...SCHEDULE, intervalMs: 1000};
+const INTERVAL_MS = 200;
+/** Used while so much space is free that the disk can hardly fill up within this time. */
+const AMPLE_INTERVAL_MS = 1000;
 const AMPLE_BYTES = 4 * 2 ** 30;
 /** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
 const FULL_BYTES = 1 << 20;
@@ -22,58 +23,57 @@ const RESUME_BYTES = 8 << 20;
 
 const LOG_TEXT = {ok: 'has enough space again', low: 'is low on space', full: 'is nearly full'} as const;
 
-/** Polls the free space on the brick's disk and maintains the node's `space` and `diskFull`. */
+/** Polls the free space on the brick's disk and maintains the brick's `space` and the hold `disk-full`. */
 export class FullDiskGuard {
 	readonly #node: ControllerState;
-	#stopLoop: () => void = () => undefined;
 	#hasAmpleSpace = false;
 
 	constructor(node: ControllerState) {
 		this.#node = node;
 	}
 
-	/** Starts polling. */
-	start(): void {
-		this.#stopLoop = repeat(
-			() => (this.#hasAmpleSpace ? SLOW_SCHEDULE : SCHEDULE),
+	/** Starts polling. A full disk harms only writes, so a quiet period slows the polling unless space is already low. */
+	start(activity: Activity): Task {
+		const getIntervalMs = (): number => {
+			if (this.#hasAmpleSpace) return activity.scaleInterval(AMPLE_INTERVAL_MS);
+			return this.#node.brick.space?.level === 'ok' ? activity.scaleInterval(INTERVAL_MS) : INTERVAL_MS;
+		};
+		return this.#node.tasks.run(
+			'measure the disk space',
+			{on: [activity.resumed], atLeastEveryMs: getIntervalMs, pauseMs: limitDutyCycle(1 / 5, 2000)},
 			async () => this.#tick(),
 		);
-	}
-
-	/** Stops polling. */
-	stop(): void {
-		this.#stopLoop();
 	}
 
 	async #tick(): Promise<void> {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined) {
-			node.space = undefined;
-			node.diskFull = false;
+			node.brick.recordSpace(undefined);
+			node.brick.release('disk-full');
 			this.#hasAmpleSpace = true;
 			return;
 		}
 		const disk = await statfs(directory).catch(() => undefined);
 		// A lost brick is reported when it is started.
 		if (disk === undefined || node.state?.brick?.directory !== directory) return;
-		const space = classifySpace(disk, node.space);
-		if (space.level !== (node.space?.level ?? 'ok'))
+		const space = classifySpace(disk, node.brick.space);
+		if (space.level !== (node.brick.space?.level ?? 'ok'))
 			node.ports.log(`the brick's disk ${LOG_TEXT[space.level]}: ${describeSpace(space)}`);
-		node.space = space;
+		node.brick.recordSpace(space);
 		const free = space.freeInodes === 0 ? 0 : space.freeBytes;
 		// A single server is never healed by others, so it keeps running and users get ENOSPC.
 		const isAlone = node.state.set.servers.length === 1;
 		this.#hasAmpleSpace = isAlone || free >= AMPLE_BYTES;
-		if (isAlone || free >= (node.diskFull ? RESUME_BYTES : FULL_BYTES)) {
-			node.diskFull = false;
+		const wasFull = node.brick.hasHold('disk-full');
+		if (isAlone || free >= (wasFull ? RESUME_BYTES : FULL_BYTES)) {
+			node.brick.release('disk-full');
 			return;
 		}
 		const reason =
 			space.freeInodes === 0 ? reasonFor.brickWithoutInodes(directory) : reasonFor.brickFull(directory);
-		if (!node.diskFull) node.ports.log(reason.text);
-		node.diskFull = true;
-		node.problems.set('brick', reason);
+		if (!wasFull) node.ports.log(reason.text);
+		node.brick.hold('disk-full', directory, reason);
 		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
 		await node.withBrickLock(async () => node.ports.bricks.stop()).catch(() => undefined);
 	}

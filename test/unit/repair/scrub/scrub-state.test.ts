@@ -2,6 +2,7 @@ import {existsSync, mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import {Problems} from '../../../../src/heal/problems.ts';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {type ScrubResult} from '../../../../src/membership/scrub-result.ts';
 import {ScrubState} from '../../../../src/repair/scrub/scrub-state.ts';
@@ -26,11 +27,16 @@ const resultOf = (sequence: number, unrepaired: number, filesystemId = FS): Scru
 
 const createState = (t: ExecutionContext, directory = mkdtempSync(join(tmpdir(), 'hekafs-scrub-'))) => {
 	t.teardown(() => rmSync(directory, {recursive: true, force: true, maxRetries: 5}));
+	const ports = {gate: new Gate(), now: () => 0};
 	// The cast: the test provides only the parts of a node that `ScrubState` reads.
-	const node = {state: {filesystemId: FS, set: SET}, problems: new Map()} as unknown as ControllerState;
+	const node = {
+		state: {filesystemId: FS, set: SET},
+		problems: new Problems(),
+		ports,
+	} as unknown as ControllerState;
 	return {
 		directory,
-		state: new ScrubState(node, directory, new Gate()),
+		state: new ScrubState(node, directory),
 		getReason: () => node.problems.get('scrub')?.text,
 	};
 };
