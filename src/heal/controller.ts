@@ -422,8 +422,11 @@ export class Controller {
 		this.#readSource.choose();
 		this.#trackServers();
 		this.quorum.observe(this.#heals.current);
+		const wasAgreed = this.#decision.verdict === 'agreed';
 		this.#decision = decideGate(this.#observeState());
 		const {gate} = node.ports;
+		// The heal gets the whole wait, even if the reconnect before it has taken most of one (invariant P20).
+		if (!wasAgreed && this.#decision.reasons[0]?.code === 'no-healed-quorum') gate.restartWait();
 		// The mirror may serve only behind a closed gate, and a read that fails at a refusing gate is not retried. So the
 		// gate passes through `switching` while the read source changes.
 		const isHeld =

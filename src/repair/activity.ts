@@ -1,11 +1,12 @@
 /** Slows the monitors of a node down while the cluster is healthy and nothing is written. */
 import {type ControllerState} from '../heal/controller-state.ts';
+import {times} from '../system/times.ts';
 import {TaskEvent, type TaskSchedule} from '../system/util/tasks.ts';
 
 /** Longer than 10 s, so that a program that writes every ten seconds keeps the monitors fast. */
 export const QUIET_AFTER_MS = 12_000;
 /** Timers with a multiple of this interval share one wake-up (`alignDeadline`). */
-export const QUIET_INTERVAL_MS = 3000;
+export const QUIET_INTERVAL_MS = times.idleProbeMs;
 
 type ActivityNode = Pick<ControllerState, 'isIdle'> & {readonly ports: Pick<ControllerState['ports'], 'now'>};
 

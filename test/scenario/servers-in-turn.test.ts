@@ -145,3 +145,17 @@ test('writes resume within a tick of the end of the heal', async t => {
 		['open', 'open', 'open'],
 	);
 });
+
+test('the wait for a heal is not shortened by the reconnect before it', async t => {
+	const run = await leaveUnhealed(({cluster}) => {
+		cluster.daemon(2).node.ports.bricks.startSelfHeal = async () => Promise.resolve();
+	});
+	const {gate, loop} = run.cluster.daemon(CLIENT);
+	gate.set({...gate.view(), state: 'switching'});
+	const set = gate.set.bind(gate);
+	gate.set = view => set({...view, state: 'switching'});
+	await run.advance(NOTICE_MS, () => loop.decision.reasons[0]?.code === 'no-healed-quorum');
+	let waits = false;
+	gate.enter(1, () => (waits = true));
+	t.true(waits);
+});
