@@ -25,6 +25,7 @@ const OVERLAY_LAYERS = [
 	'lease-client.ts',
 	'scope-resolver.ts',
 	'inode-resolver.ts',
+	'directory-search.ts',
 	'guard.ts',
 	'tables',
 	'deadlines.ts',

@@ -77,6 +77,21 @@ nativeTest(NEEDS, 'a reader on bricks 1 and 2 sees the changes of a writer on br
 	await cluster.lab.healNet();
 });
 
+nativeTest(NEEDS, 'a working directory that was entered from the mirror follows a remote rename', async t => {
+	const {r, a} = await setUp(t, 'from', 'from/above', 'from/above/cwd', 'from/removed', 'to', 'to/below');
+	await using removed = new Agent(r.host.namespaces.enter, ROOT);
+	// Any request for these directories that the servers answered would leave a descriptor of them.
+	await checkUntilMirrored(t, r, ['from/f', 'old']);
+	await r.agent.run('chdir', 'from/above/cwd');
+	await removed.run('chdir', 'from/removed');
+	await a.host.shell(`cd ${ROOT} && mv from/above to/below && rm -r from/removed`);
+	t.is(await r.agent.run('read', 'f'), 'old');
+	await r.agent.run('create', 'g', 'new');
+	t.is(await a.agent.run('read', 'to/below/above/cwd/g'), 'new');
+	t.deepEqual(await r.agent.run('list', '.'), ['f', 'g']);
+	t.deepEqual(await removed.call('read', 'f'), {errno: 'ENOENT'});
+});
+
 nativeTest(
 	NEEDS,
 	'a directory that is moved into its former subdirectory appears on other nodes',

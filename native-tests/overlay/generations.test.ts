@@ -52,6 +52,47 @@ test.serial('open handles, locks and working directories carry over to a new gen
 	);
 });
 
+test.serial(
+	'a working directory follows a rename that bypasses the overlay into a new generation',
+	async t => {
+		await withOverlay(
+			t,
+			async overlay => {
+				const {ok, send, back} = overlay;
+				await withTwoMounts(overlay, async () => {
+					const directories = ['renamed', 'moved', 'above/d', 'doomed/saved', 'doomed/removed'];
+					await ok(
+						`cd $B; mkdir -p far/away; for d in ${directories.join(' ')}; do mkdir -p $d; echo $d >$d/f; done`,
+					);
+					const running = directories.map(async (directory, i) =>
+						ok(`cd $M/${directory}; touch $B/../ready${i}; until test -e $B/../go; do sleep 0.05; done
+					{ cat f && ls && mkdir new || mkdir new || true; } 2>&1`),
+					);
+					await ok(`until test $(ls $B/.. | grep -c ready) = ${directories.length}; do sleep 0.05; done`);
+					await send({do: 'switch'});
+					await send({do: 'switchTo', generation: 2, path: `${back}/../g2`});
+					await ok(
+						'cd $B; mv renamed other; mkdir renamed; mv moved above doomed/saved far/away; rm -r doomed',
+					);
+					await send({do: 'open'});
+					await ok('touch $B/../go');
+					const outputs = await Promise.all(running);
+					t.regex(
+						outputs.pop()!,
+						/^cat: f: No such file or directory\nmkdir: .*: No such file or directory$/,
+					);
+					t.deepEqual(
+						outputs,
+						directories.slice(0, -1).map(directory => `${directory}\nf`),
+					);
+					await ok('cd $B; rmdir other/new far/away/moved/new far/away/above/d/new far/away/saved/new');
+				});
+			},
+			{detached: true},
+		);
+	},
+);
+
 test.serial('locks of idle handles carry over immediately', async t => {
 	await withOverlay(
 		t,

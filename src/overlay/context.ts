@@ -75,6 +75,8 @@ export class ThreadContext {
 	replacedIno = 0n;
 	/** False if the last CREATE has opened a file that another node had just created. */
 	isNewFile = true;
+	/** Set by a LOOKUP that could not reach its directory, even if it reports the name as absent. */
+	isParentStale = false;
 	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
 	readonly #gate: GateReader;
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);

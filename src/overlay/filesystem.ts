@@ -41,6 +41,7 @@ import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts'
 import {type HistoryStageParts, withHistory} from './stages/record-history.ts';
 import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
+import {withFollowedDirectories} from './stages/follow-directories.ts';
 import {withHold} from './stages/hold-changes.ts';
 import {withRecentFiles} from './stages/remember-files.ts';
 import {type FindInode, withStaleInodes} from './stages/stale-inodes.ts';
@@ -104,6 +105,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withBarriers(next, ctx, tables.leases.barriers),
 		// Keep moved and removed files readable for the clients that still refer to them.
 		next => withStaleInodes(next, ctx, tables.walks, options.findInode),
+		// Let working directories follow other nodes' renames.
+		next => withFollowedDirectories(next, ctx, tables.lookups),
 		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.

@@ -10,7 +10,8 @@ import {Errno, isErrno} from '../system/posix/errno.ts';
 import {close, O, openat} from '../system/posix/files.ts';
 import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
 import {DIRENT64, getdents64, parseDirents} from '../system/posix/names.ts';
-import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../system/posix/statx.ts';
+import {STATX, statx, STATX_BASIC_STATS, STATX_SIZE} from '../system/posix/statx.ts';
+import {type DirectorySearch, searchDirectories} from './directory-search.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './tables/directory-fds.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
@@ -36,6 +37,8 @@ const TRIES = 3;
 const CHUNK_BYTES = 65536;
 const SEARCH_CHUNKS = 4;
 const SEARCH_MS = 1000;
+/** Limit of the search for a moved directory. Shorter than the deadline of a request. */
+const DIRECTORY_SEARCH_MS = 5000;
 
 const METADATA = cstring(METADATA_DIRECTORY);
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
@@ -126,6 +129,63 @@ export class InodeResolver {
 		return isErrno(pinned)
 			? this.#withOpenFile(nodeid, generation, pinned, use)
 			: this.#usePinned(pinned, use);
+	}
+
+	/**
+	 * Makes a directory reachable for `inDirectory` after another node has moved it or an ancestor. Searches the tree
+	 * unless it still is. The inode keeps its last known name, like the kernel's dentry, until it is looked up.
+	 * @returns 0; -ENOENT if the directory has been removed; -ETIMEDOUT; another negative errno.
+	 */
+	findDirectory(nodeid: number, generation: number): 0 | Errno {
+		const endMs = performance.now() + DIRECTORY_SEARCH_MS;
+		const reach = (at: number): 0 | Errno => this.inDirectory(at, generation, () => 0 as const);
+		while (performance.now() < endMs) {
+			const result = reach(nodeid);
+			if (result !== ESTALE) return result;
+			const dentry = this.#inodes.getDentry(nodeid);
+			if (dentry === undefined) return ENOENT;
+			const lost = new Set([nodeid]);
+			let start = dentry.parent;
+			while (!lost.has(start) && reach(start) === ESTALE) {
+				lost.add(start);
+				start = this.#inodes.getDentry(start)?.parent ?? ROOT_NODEID;
+			}
+			const search = this.#createSearch([...lost], generation, endMs);
+			const searchBelow = (at: number): boolean | Errno =>
+				this.inDirectory(at, generation, fd => searchDirectories(fd, search, at === ROOT_NODEID));
+			// Most directories stay near their former place. The last pass finds one that has moved during the second.
+			const found =
+				(start !== ROOT_NODEID && !lost.has(start) && searchBelow(start)) ||
+				searchBelow(ROOT_NODEID) ||
+				searchBelow(ROOT_NODEID);
+			if (isErrno(found)) return found;
+			// The inode remains in the table, so a lookup would restore it.
+			if (!found) this.#inodes.recordUnlink(nodeid, dentry.parent, dentry.name, false);
+		}
+		return Errno.ETIMEDOUT;
+	}
+
+	/** Creates a search that ends by caching a descriptor of one of these directories. */
+	#createSearch(nodeids: readonly number[], generation: number, endMs: number): DirectorySearch {
+		return {
+			inos: new Set(nodeids.map(nodeid => this.#inodes.getIno(nodeid))),
+			endMs,
+			open: (directory, name) => {
+				const fd = openat(directory, name, PATH_ONLY | O.DIRECTORY);
+				return isErrno(fd) ? this.confirmEnoent(fd, directory, name) : fd;
+			},
+			// Each subdirectory adds a link. Filesystems that do not count them report one link.
+			isLeaf: fd => statDescriptor(fd, this.#statx) === 0 && this.#statx.readUInt32LE(STATX.nlink) === 2,
+			accept: fd => {
+				if (statCached(fd, this.#statx) !== 0) return false;
+				const identity = readIdentity(this.#statx, this.#identity);
+				const nodeid = nodeids.find(each => this.#inodes.isSameFile(each, identity));
+				if (nodeid === undefined) return false;
+				const copy = reopen(fd, O.PATH);
+				if (copy >= 0) this.#unpin(this.#directories.add(this.#key(nodeid, generation), copy));
+				return true;
+			},
+		};
 	}
 
 	/** Like `inDirectory`, for the internal metadata directory, which has no inode in the table. */

@@ -79,11 +79,8 @@ class Schedule implements AsyncDisposable {
 
 	async #change(path: string, call: Call, agent = this.#writer): Promise<void> {
 		await this.#runPeriod(path, 'old');
-		const answer = await agent.call(...call);
-		// A moved working directory can give ESTALE (docs/reference/FILESYSTEM.md). The write must then have no effect.
-		if ('errno' in answer && (agent !== this.#shell || answer.errno !== 'ESTALE'))
-			throw new Error(`${call.join(' ')}: ${answer.errno}`);
-		await this.#expect(path, 'errno' in answer ? 'old' : 'new');
+		await agent.run(...call);
+		await this.#expect(path, 'new');
 	}
 
 	async run(): Promise<void> {

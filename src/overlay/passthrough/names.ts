@@ -56,6 +56,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 	return (caller, parent, name) =>
 		guard.read(generation => {
 			const entry = inDirectory(caller, generation, parent, name);
+			ctx.isParentStale = entry === Errno.ESTALE;
 			// After ESTALE the kernel repeats the path walk, except for the lookup before mkdir(2) or symlink(2), which
 			// would fail. So report the name as absent. The create request then gets ESTALE, after which the kernel does
 			// repeat the walk.
