@@ -112,14 +112,7 @@ nativeTest(
 		} finally {
 			cluster.daemon(r.host).signal('SIGCONT');
 		}
-		for (const {host, agent} of [r, b]) {
-			await waitFor(async () => host.exists(`${ROOT}/inner/outer`), {
-				what: `${host.name} finds the directory`,
-			});
-			await readUntilMirrorServes(host, async () =>
-				t.is(await agent.run('read', 'inner/outer/middle/f'), 'old'),
-			);
-		}
+		await Promise.all([r, b].map(async node => checkUntilMirrored(t, node, ['inner/outer/middle/f', 'old'])));
 		t.regex(cluster.readDaemonOutput(r.host), /cannot find a moved directory/);
 	},
 );

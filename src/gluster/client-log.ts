@@ -3,7 +3,7 @@ import {parseLogLine} from './daemon.ts';
 import {LogTail} from './log-tail.ts';
 
 /** Logged by `__is_dentry_cyclic` in GlusterFS 10.3 and 11.1. The origin has a slash, which no quoted name can have. */
-const isCycleMessage = (text: string): boolean => {
+export const isCycleMessage = (text: string): boolean => {
 	const line = parseLogLine(text);
 	return line?.from.endsWith('/inode') === true && line.message.startsWith('detected cyclic loop');
 };

@@ -2,6 +2,7 @@
  * Resolves FUSE node IDs to descriptors in the backing filesystem, and verifies that each still refers to the same
  * file.
  */
+import {HiddenDirectoryCheck} from '../gluster/hidden-directories.ts';
 import {mayBeStale, STAT_ATTEMPTS} from '../gluster/stale-attributes.ts';
 import {isListed} from '../system/backing/open-or-create.ts';
 import {METADATA_DIRECTORY} from '../store/lease/protocol.ts';
@@ -96,7 +97,7 @@ const findName = (directory: number, ino: bigint): CString | undefined => {
 
 /** Tells whether the backing filesystem is a GlusterFS mount with a server that is down or unhealed. */
 export interface HealState {
-	readonly root: Pick<CurrentRoot, 'isFuse'>;
+	readonly root: Pick<CurrentRoot, 'isFuse' | 'mountGeneration' | 'getClientPid' | 'isForeign'>;
 	readonly gate: Pick<GateReader, 'isHealed'>;
 }
 
@@ -109,6 +110,7 @@ export class InodeResolver {
 	readonly #handles: HandleTable;
 	readonly #directories: DirectoryCache;
 	readonly #heals: HealState | undefined;
+	#hidden: HiddenDirectoryCheck | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
@@ -255,6 +257,19 @@ export class InodeResolver {
 		return this.#heals !== undefined && this.#heals.root.isFuse && !this.#heals.gate.isHealed;
 	}
 
+	/** Whether the GlusterFS client may return ENOENT for a moved directory (GLUSTER.md G41). */
+	#mayHideDirectory(directory: number): boolean {
+		const root = this.#heals?.root;
+		if (root === undefined) return false;
+		const pid = root.getClientPid(root.mountGeneration);
+		if (pid === 0) return false;
+		// The mount that has replied may just have been replaced.
+		if (pid === undefined || statCached(directory, this.#statx) !== 0 || root.isForeign(this.#statx))
+			return true;
+		if (this.#hidden?.pid !== pid) this.#hidden = new HiddenDirectoryCheck(pid);
+		return this.#hidden.mayHideSync();
+	}
+
 	/**
 	 * Checks an ENOENT against the directory listing, which comes from an up-to-date server.
 	 * @param result Result of a call that looked up the name.
@@ -262,7 +277,7 @@ export class InodeResolver {
 	 *   for such a file.
 	 */
 	confirmEnoent(result: 0 | Errno, directory: number, name: Buffer): 0 | Errno {
-		if (result !== ENOENT || !this.enoentMayBeSpurious) return result;
+		if (result !== ENOENT || !(this.enoentMayBeSpurious || this.#mayHideDirectory(directory))) return result;
 		const listed = isListed(procFdPath(directory), name);
 		// ESTALE: the directory itself is gone.
 		return listed === false || listed === ESTALE ? result : ENOTCONN;

@@ -8,6 +8,7 @@ import pLimit from 'p-limit';
 import {describeError, HekafsError} from '../../system/errors.ts';
 import {errnoName, getSystemCode} from '../../system/posix/errno.ts';
 import {close} from '../../system/posix/files.ts';
+import {HiddenDirectoryCheck} from '../../gluster/hidden-directories.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
@@ -76,6 +77,7 @@ export interface RemoteChange extends NameReport {
 /** The mount that is followed. */
 interface FollowedMount {
 	readonly root: MountedRoot;
+	readonly hidden: HiddenDirectoryCheck | undefined;
 	readonly filesystem: string;
 	/** Aborted when the mount is no longer followed. */
 	readonly ended: AbortController;
@@ -307,6 +309,7 @@ export class MirrorFollower {
 		this.#mount?.ended.abort();
 		this.#mount = {
 			root: {path: root.path, connection: root.connection},
+			hidden: root.clientPid === undefined ? undefined : new HiddenDirectoryCheck(root.clientPid),
 			filesystem,
 			ended: new AbortController(),
 			hasTriedSeed: false,
@@ -489,6 +492,7 @@ export class MirrorFollower {
 			store: this.#store,
 			limitBytes,
 			isHealed,
+			mayHideDirectory: mount.hidden?.mayHide.bind(mount.hidden),
 			onDifference,
 			beforeReplacing,
 			listings,

@@ -85,6 +85,8 @@ export interface ScanOptions {
 	readonly canContinue: () => boolean;
 	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (GLUSTER.md G27). */
 	readonly isHealed: () => boolean;
+	/** As `HiddenDirectoryCheck.mayHide`. Absent without a GlusterFS client. */
+	readonly mayHideDirectory?: (() => Promise<boolean>) | undefined;
 	/** Called between names, so that other scans can run. */
 	readonly between?: () => Promise<void>;
 	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
@@ -455,7 +457,7 @@ export class Scan {
 
 	/** Whether an ENOENT may be spurious: the listing has the name, or fails although the directory exists. */
 	async #isSpuriousEnoent(directory: DirectoryPair, name: BytePath): Promise<boolean> {
-		if (this.#options.isHealed()) return false;
+		if (this.#options.isHealed() && (await this.#options.mayHideDirectory?.()) !== true) return false;
 		directory.listed ??= listNames(directory.source).then(names => new Set(names));
 		return directory.listed.then(
 			names => names.has(name),
