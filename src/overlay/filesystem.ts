@@ -15,6 +15,7 @@ import {isVirtualName} from './virtual/reserved-names.ts';
 import {withAnnouncements} from './stages/announce-changes.ts';
 import {mirrorOperations} from './stages/mirror-reads.ts';
 import {withReadSource} from './stages/read-source.ts';
+import {withRefreshedReplicas} from './stages/refresh-replicas.ts';
 import {withSpaceReserve} from './stages/space-reserve.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
 import {type LeaseChannel, LeaseClient} from './lease-client.ts';
@@ -120,6 +121,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withHold(next, tables.hold),
 		// Serve reads from this node's mirror if it is current, and without quorum.
 		next => withReadSource(next, mirrorOperations(ctx, mirror, tables.recent), ctx, tables.leases),
+		// Do not read through a descriptor from a brick that has missed a change.
+		next => (options.leaseChannel ? withRefreshedReplicas(next, ctx, tables.refreshes) : next),
 		// Keep files that have just changed readable if quorum is lost before the mirror has them.
 		next => (options.leaseChannel ? withRecentFiles(next, ctx, tables.recent) : next),
 		// Do not let the mirror fall behind what clients have read from the servers.

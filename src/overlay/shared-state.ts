@@ -12,6 +12,7 @@ import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
 import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
 import {createDirtyHandleBuffer, DirtyHandles} from './tables/dirty-handles.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
+import {createRefreshBuffer} from './stages/refresh-replicas.ts';
 import {createWalkBuffer} from './stages/stale-inodes.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
@@ -63,6 +64,7 @@ export interface OverlayBuffers {
 	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
 	readonly walks: SharedArrayBuffer;
+	readonly refreshes: SharedArrayBuffer;
 	readonly hold: SharedArrayBuffer;
 	readonly recent: SharedArrayBuffer;
 }
@@ -93,6 +95,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	connections: createConnectionBuffer(),
 	echo: createReplayBuffer(),
 	walks: createWalkBuffer(),
+	refreshes: createRefreshBuffer(INODES_MAX),
 	hold: createHoldBuffer(),
 	recent: createRecentBuffer(),
 });
@@ -119,6 +122,8 @@ export interface OverlayTables {
 	readonly staging: StagingTable;
 	/** See `createWalkBuffer`. */
 	readonly walks: Int32Array;
+	/** See `createRefreshBuffer`. */
+	readonly refreshes: Int32Array;
 	readonly hold: ChangeHold;
 	readonly recent: RecentFiles;
 }
@@ -148,6 +153,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
 		walks: new Int32Array(state.walks),
+		refreshes: new Int32Array(state.refreshes),
 		hold: new ChangeHold(state.hold),
 		recent: new RecentFiles(state.recent),
 	};
