@@ -68,3 +68,7 @@ export class Agent implements AsyncDisposable {
 		this.#child.stdout.destroy();
 	}
 }
+
+/** Returns an answer as JSON, without the link count of anything but a directory (GLUSTER.md G39). */
+export const omitLinkCount = (answer: Answer): string =>
+	JSON.stringify(answer).replace(/("size":\d+),"nlink":\d+/, '$1');

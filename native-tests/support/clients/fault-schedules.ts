@@ -9,7 +9,7 @@ import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
-import {Agent, type Call} from './agent.ts';
+import {Agent, type Call, omitLinkCount} from './agent.ts';
 import {RandomCalls} from './random-calls.ts';
 import {LIST_TREE} from './tree-listing.ts';
 import {type Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
@@ -47,9 +47,15 @@ const PROGRAMS: Readonly<Record<string, readonly [onNode: string, reference?: st
 	],
 };
 
+const LIST_BRICK_LINKS = String.raw`cd /var/lib/hekafs/bricks/*/.hekafs/.. && find * -type f -printf '%p %n\n' | sort`;
+
 /** Drops the lines of a `LIST_TREE` that no reference predicts. git's index has inode numbers and times. */
 const omitUnpredictable = (listing: string): string =>
 	listing.replaceAll(/^b'\.\/(interrupted\/|repo\/\.git\/index').*\n/gm, '');
+
+/** Drops the link counts of the files in a `LIST_TREE`. */
+const omitLinkCounts = (listing: string): string =>
+	listing.replaceAll(/ \(\d+, (\d+, '[0-9a-f]{32}'\))/g, ' ($1');
 
 /** The faults that a schedule can inject, and the comparisons between them. */
 class FaultRun implements AsyncDisposable {
@@ -62,6 +68,8 @@ class FaultRun implements AsyncDisposable {
 	readonly #steps: string[] = [];
 	readonly #startMs = performance.now();
 	#release = 0;
+	/** Whether a server has been out of any node's reach since all nodes were healthy. */
+	#hasMissedChanges = false;
 
 	constructor(cluster: Cluster, local: string, seed: number) {
 		this.cluster = cluster;
@@ -87,9 +95,17 @@ class FaultRun implements AsyncDisposable {
 		this.#steps.push(`${((performance.now() - this.#startMs) / 1000).toFixed(2)} s ${step}`);
 	}
 
+	/** Cuts a node from a server, until `Lab.healNet`. */
+	async cut(node: Host, server: Host): Promise<void> {
+		await node.cut(server);
+		this.#hasMissedChanges = true;
+		this.record(`${node.name} is cut from ${server.name}`);
+	}
+
 	async stop(host: Host, how: 'stop' | 'power cut' = 'stop'): Promise<void> {
 		await this.#agents.get(host)?.[Symbol.asyncDispose]();
 		this.#agents.delete(host);
+		this.#hasMissedChanges = true;
 		await (how === 'stop' ? stopHekafsd(this.cluster.daemon(host)) : host.powerOff());
 		this.record(`${how} of ${host.name}`);
 	}
@@ -142,14 +158,27 @@ class FaultRun implements AsyncDisposable {
 	async verify(): Promise<void> {
 		const {hosts} = this.cluster.lab;
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+		this.#hasMissedChanges = false;
 		this.record('all nodes are healthy');
 		assert.equal(new Set(await this.#compareTrees(hosts)).size, 1, 'the nodes show different trees');
 		await this.cluster.waitForIdenticalBricks(hosts.slice(0, 3));
+		const [first, ...others] = await Promise.all(
+			hosts.slice(0, 3).map(async host => host.shell(LIST_BRICK_LINKS)),
+		);
+		for (const links of others) assert.equal(links, first);
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		const agents = [this.#reference, ...this.#agents.values()];
 		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));
+	}
+
+	/**
+	 * Whether a connected server may be unhealed, so that a file's link count can be wrong (docs/reference/FILESYSTEM.md).
+	 * While a server is down, the others are healed before any write (invariant P20).
+	 */
+	get #mayMiscountLinks(): boolean {
+		return this.#hasMissedChanges && this.cluster.lab.hosts.slice(0, 3).every(host => this.#agents.has(host));
 	}
 
 	#startAgent(host: Host): void {
@@ -159,16 +188,20 @@ class FaultRun implements AsyncDisposable {
 	async #compare(host: Host, call: Call): Promise<void> {
 		const answer = await this.#agents.get(host)!.call(...call);
 		this.record(`${host.name}: ${call.join(' ')} -> ${JSON.stringify(answer)}`);
-		assert.deepEqual(answer, await this.#reference.call(...call));
+		const expected = await this.#reference.call(...call);
+		if (this.#mayMiscountLinks) assert.equal(omitLinkCount(answer), omitLinkCount(expected));
+		else assert.deepEqual(answer, expected);
 	}
 
 	async #compareTrees(hosts: readonly Host[]): Promise<readonly string[]> {
 		const expected = await runOrThrow([], ['sh', '-c', LIST_TREE, 'sh', this.#local]);
+		const normalize = (listing: string): string =>
+			omitUnpredictable(this.#mayMiscountLinks ? omitLinkCounts(listing) : listing);
 		const listings = [];
 		for (const host of hosts) {
 			this.record(`${host.name}: the whole tree`);
 			listings.push(await host.shell(LIST_TREE, [ROOT]));
-			assert.equal(omitUnpredictable(listings.at(-1)!), omitUnpredictable(expected));
+			assert.equal(normalize(listings.at(-1)!), normalize(expected));
 		}
 		return listings;
 	}
@@ -202,8 +235,7 @@ export const FAULT_SCHEDULES = {
 	async 'a node is cut from one server'(run) {
 		const [server, other] = run.shuffleServers();
 		const node = run.random.pick([other, run.cluster.host(4)]);
-		await node.cut(server);
-		run.record(`${node.name} is cut from ${server.name}`);
+		await run.cut(node, server);
 		await run.burst([node]);
 		await run.burst();
 		await run.cluster.lab.healNet();
