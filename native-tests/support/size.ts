@@ -23,3 +23,9 @@ export const TEST_TIMING = bySize<Readonly<Record<string, string>>>({
 	small: {HEKAFS_TIMING_PROFILE: 'test', HEKAFS_SCRUB_INTERVAL: '0'},
 	full: {HEKAFS_TIMING_PROFILE: ''},
 });
+
+/**
+ * The environment of a hekafsd whose calls wait for heals. Beside other tests on a slow machine, a heal outlasts the default
+ * wait. The full size has the settings that ship.
+ */
+export const HEAL_WAIT = bySize({small: {HEKAFS_WRITE_WAIT: '50', HEKAFS_DEADLINE: '60'}, full: {}});

@@ -64,6 +64,11 @@ def open_descriptor(name, path, access):
     descriptors[name] = fd
 
 
+def open_directory(name, path):
+    close_descriptor(name)
+    descriptors[name] = os.open(resolve(path), os.O_RDONLY | os.O_DIRECTORY)
+
+
 def close_descriptor(name):
     if name in descriptors:
         os.close(descriptors.pop(name))
@@ -100,11 +105,14 @@ OPERATIONS = {
     'symlink': lambda target, path: os.symlink(target, resolve(path)),
     'chdir': change_directory,
     'open': open_descriptor,
+    'opendir': open_directory,
     'close': close_descriptor,
     'readToEnd': lambda name: read_to_end(descriptor(name)),
     'pread': lambda name, offset: os.pread(descriptor(name), READ_BYTES, offset).decode(),
     'pwrite': lambda name, offset, text: os.pwrite(descriptor(name), text.encode(), offset),
     'fstat': lambda name: describe(os.fstat(descriptor(name))),
+    'flist': lambda name: sorted(os.listdir(descriptor(name))),
+    'flistxattr': lambda name: sorted(os.listxattr(descriptor(name))),
     'flock': lambda name: fcntl.flock(descriptor(name), fcntl.LOCK_EX | fcntl.LOCK_NB),
 }
 

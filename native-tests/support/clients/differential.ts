@@ -9,11 +9,11 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {type ExecutionContext} from 'ava';
-import {Agent, type Answer, type Call} from './agent.ts';
+import {Agent, type Call, omitLinkCount} from './agent.ts';
 import {Cluster, fetchStatus, ROOT, waitForSentinel} from '../cluster/cluster.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {wrongClockSourcePath} from '../programs.ts';
-import {crossesTopLevel, RandomCalls} from './random-calls.ts';
+import {crossesTopLevel, DESCRIPTORS, RandomCalls} from './random-calls.ts';
 import {
 	fetchReadCounts,
 	READ_SOURCES,
@@ -21,10 +21,12 @@ import {
 	readUntilMirrorServes,
 } from '../cluster/read-sources.ts';
 import {runOrThrow} from '../lab/run-command.ts';
+import {HEAL_WAIT} from '../size.ts';
 import {waitFor} from '../wait-for.ts';
 
 /** Creates the initial tree. Random calls use neither `status`, which is written periodically, nor `quiet`. */
-const SETUP = 'cd "$1" && rm -rf -- * && umask 022 && mkdir a b c status quiet && touch a/a b/b c/c d';
+const SETUP = `cd "$1" && rm -rf -- * && umask 022 && mkdir a b c status quiet && touch a/a b/b c/c d &&
+	cd quiet && mkdir directory moved emptied && touch open renamed removed emptied/file`;
 const STATUS_INTERVAL_MS = 1000;
 /** Each segment starts when all mirrors serve. */
 const SEGMENT_OPERATIONS = 500;
@@ -50,10 +52,6 @@ const waitForRemoval = async (host: Host, path: string): Promise<unknown> => {
 	});
 };
 
-/** Returns an answer as JSON, without the link count of anything but a directory. */
-const omitLinkCount = (answer: Answer): string =>
-	JSON.stringify(answer).replace(/("size":\d+),"nlink":\d+/, '$1');
-
 /** Performs random calls, one strictly after the other, and throws at the first difference. */
 class Comparison {
 	/** Calls compared so far. */
@@ -63,7 +61,7 @@ class Comparison {
 	readonly #recent: string[] = [];
 	readonly #startMs = performance.now();
 	#statusDueMs = 0;
-	/** During a partial partition, open descriptors and link counts of files can be stale (docs/reference/FILESYSTEM.md). */
+	/** During a partial partition, the link counts of files can be wrong (docs/reference/FILESYSTEM.md). */
 	#isPartitioned = false;
 
 	constructor(nodes: readonly TestNode[], seed: number) {
@@ -76,25 +74,10 @@ class Comparison {
 		await this.#compareUncounted(node, call);
 	}
 
-	/**
-	 * During the partition, h1 only reads, and a new name gives ENOTCONN there until h2 has healed it (GLUSTER.md G27). Its
-	 * first other answer must be right.
-	 */
-	async #perform(node: TestNode, call: Call): Promise<Answer> {
-		if (!this.#isPartitioned || node !== this.#nodes[0]) return node.agent.call(...call);
-		return waitFor(
-			async () => {
-				const answer = await node.agent.call(...call);
-				return isDeepStrictEqual(answer, {errno: 'ENOTCONN'}) ? undefined : answer;
-			},
-			{what: `h1 answers ${call.join(' ')}`},
-		);
-	}
-
 	async #compareUncounted(node: TestNode, call: Call): Promise<void> {
-		const {host, reference} = node;
+		const {host, agent, reference} = node;
 		const atMs = (performance.now() - this.#startMs).toFixed(1);
-		const [actual, expected] = await Promise.all([this.#perform(node, call), reference.call(...call)]);
+		const [actual, expected] = await Promise.all([agent.call(...call), reference.call(...call)]);
 		this.#recent.push(
 			`#${this.count} ${atMs} ms ${host.name}: ${call.join(' ')} -> ${JSON.stringify(actual)}`,
 		);
@@ -123,7 +106,7 @@ class Comparison {
 		const random = this.#random;
 		await this.#compare(
 			random.pick(this.#nodes),
-			!this.#isPartitioned && random.below(3) === 0 ? random.useDescriptor() : random.read(),
+			random.below(3) === 0 ? random.useDescriptor() : random.read(),
 		);
 	}
 
@@ -194,6 +177,39 @@ class Comparison {
 		for (const node of this.#nodes) await this.#compare(node, ['close', 'z']);
 	}
 
+	/**
+	 * Reads through open descriptors right after each change that the reader's brick misses (GLUSTER.md G50): while the file
+	 * and the directory have their names, after a rename, and after their removal.
+	 */
+	async #readOpenFiles(reader: TestNode, writer: TestNode): Promise<void> {
+		const check = async (change: Call, read: Call): Promise<void> => {
+			await this.#compare(reader, read);
+			await this.#compare(writer, change);
+			await this.#compare(reader, read);
+		};
+		for (const node of [reader, writer]) await this.#compare(node, ['open', 'file', 'quiet/open', 'rw']);
+		await this.#compare(reader, ['opendir', 'directory', 'quiet/directory']);
+		await check(['overwrite', 'quiet/open', 'named'], ['pread', 'file', 0]);
+		await check(['create', 'quiet/directory/named', ''], ['flist', 'directory']);
+		await check(['setxattr', 'quiet/directory', 'user.named', ''], ['flistxattr', 'directory']);
+		for (const name of ['renamed', 'removed'])
+			await this.#compare(reader, ['open', name, `quiet/${name}`, 'rw']);
+		await this.#compare(reader, ['opendir', 'directory', 'quiet/moved']);
+		await this.#compare(writer, ['open', 'file', 'quiet/removed', 'rw']);
+		await this.#compare(writer, ['rename', 'quiet/renamed', 'quiet/open']);
+		await check(['append', 'quiet/open', 'renamed'], ['fstat', 'renamed']);
+		await this.#compare(writer, ['unlink', 'quiet/removed']);
+		await check(['pwrite', 'file', 0, 'removed'], ['pread', 'removed', 0]);
+		await this.#compare(writer, ['rename', 'quiet/moved', 'quiet/directory/moved']);
+		await check(['create', 'quiet/directory/moved/file', ''], ['flist', 'directory']);
+		await this.#compare(reader, ['opendir', 'directory', 'quiet/emptied']);
+		await this.#compare(writer, ['unlink', 'quiet/emptied/file']);
+		await this.#compare(writer, ['rmdir', 'quiet/emptied']);
+		await this.#compare(reader, ['flist', 'directory']);
+		for (const name of ['file', 'renamed', 'removed', 'directory'])
+			for (const node of [reader, writer]) await this.#compare(node, ['close', name]);
+	}
+
 	/** Lets h3 write while it cannot reach h1, whose mirror serves at first. Both reach h2. */
 	async runPartitioned(): Promise<void> {
 		const [reader, writer] = [this.#nodes[0]!, this.#nodes[2]!];
@@ -201,6 +217,7 @@ class Comparison {
 		await reader.host.cut(writer.host);
 		for (const {host} of [reader, writer]) await waitForSentinel(host, 'healthy', false);
 		await waitForMirror(reader);
+		await this.#readOpenFiles(reader, writer);
 		await this.#compare(writer, ['create', 'quiet/file', 'new']);
 		await this.#compare(reader, ['read', 'quiet/file']);
 		// While it heals, the brick of h1 has both names (GLUSTER.md G39). The link count must be right after the partition.
@@ -216,6 +233,8 @@ class Comparison {
 			await this.#change(writer, i > 6);
 		}
 		await this.compareTrees();
+		for (const node of this.#nodes)
+			for (const name of DESCRIPTORS) await this.#compare(node, ['close', name]);
 		for (const {host} of [reader, writer]) await host.healNet();
 		for (const {host} of this.#nodes) await waitForSentinel(host, 'healthy', true);
 		this.#isPartitioned = false;
@@ -301,7 +320,10 @@ export const runDifferentialTest = async (
 		['gcc', '-shared', '-fPIC', `-DOFFSET_S=${clockOffsetS}`, '-o', library, wrongClockSourcePath],
 	);
 	// The GlusterFS processes inherit the environment of hekafsd.
-	await using cluster = await Cluster.startServing(3, 3, {hostEnv: {h3: {LD_PRELOAD: library}}});
+	await using cluster = await Cluster.startServing(3, 3, {
+		env: HEAL_WAIT,
+		hostEnv: {h3: {LD_PRELOAD: library}},
+	});
 	await checkClockOffset(t, cluster.host(3), clockOffsetS);
 	await cluster.host(1).shell(SETUP, [ROOT]);
 	await runOrThrow([], ['sh', '-c', SETUP, 'sh', local]);
