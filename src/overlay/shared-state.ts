@@ -13,6 +13,7 @@ import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
 import {createDirtyHandleBuffer, DirtyHandles} from './tables/dirty-handles.ts';
 import {createLookupBuffer} from './stages/follow-directories.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
+import {createRefreshBuffer} from './stages/refresh-replicas.ts';
 import {createWalkBuffer} from './stages/stale-inodes.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
@@ -65,6 +66,7 @@ export interface OverlayBuffers {
 	readonly echo: SharedArrayBuffer;
 	readonly walks: SharedArrayBuffer;
 	readonly lookups: SharedArrayBuffer;
+	readonly refreshes: SharedArrayBuffer;
 	readonly hold: SharedArrayBuffer;
 	readonly recent: SharedArrayBuffer;
 }
@@ -96,6 +98,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	echo: createReplayBuffer(),
 	walks: createWalkBuffer(),
 	lookups: createLookupBuffer(),
+	refreshes: createRefreshBuffer(INODES_MAX),
 	hold: createHoldBuffer(),
 	recent: createRecentBuffer(),
 });
@@ -124,6 +127,8 @@ export interface OverlayTables {
 	readonly walks: Int32Array;
 	/** See `createLookupBuffer`. */
 	readonly lookups: Int32Array;
+	/** See `createRefreshBuffer`. */
+	readonly refreshes: Int32Array;
 	readonly hold: ChangeHold;
 	readonly recent: RecentFiles;
 }
@@ -154,6 +159,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		staging: new StagingTable(state.staging),
 		walks: new Int32Array(state.walks),
 		lookups: new Int32Array(state.lookups),
+		refreshes: new Int32Array(state.refreshes),
 		hold: new ChangeHold(state.hold),
 		recent: new RecentFiles(state.recent),
 	};
