@@ -5,6 +5,8 @@ import path from 'node:path';
 import test from 'ava';
 import {createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower} from '../../src/store/mirror/follower.ts';
+import {systemClock} from '../../src/system/util/repeat.ts';
+import {TaskRunner} from '../../src/system/util/tasks.ts';
 import {eventually} from '../support/child.ts';
 import {withMount} from '../support/overlay/memory-mount.ts';
 import {SLOT} from '../support/overlay/memory-state.ts';
@@ -18,6 +20,7 @@ test.serial('a call that hangs in one mount does not keep the follower from the 
 		fs.mkdirSync(next);
 		fs.writeFileSync(path.join(next, 'f'), 'x');
 		const follower = new MirrorFollower({
+			tasks: new TaskRunner(systemClock, text => t.fail(text)),
 			directory: path.join(scratch, 'copy'),
 			limitBytes: 1 << 20,
 			scanEveryMs: 1000,

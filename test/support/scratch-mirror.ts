@@ -15,6 +15,8 @@ import {errnoName} from '../../src/system/posix/errno.ts';
 import {close} from '../../src/system/posix/files.ts';
 import {STATX, S_IFDIR, getFileType} from '../../src/system/posix/statx.ts';
 import {toBytePath} from '../../src/system/util/byte-path.ts';
+import {systemClock} from '../../src/system/util/repeat.ts';
+import {TaskRunner} from '../../src/system/util/tasks.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 const DEADLINE_MS = 60_000;
@@ -38,6 +40,7 @@ export class ScratchMirror {
 	readonly #buffer = createDirtyQueueBuffer();
 	readonly ring = new DirtyQueue(this.#buffer);
 	readonly index = new PathIndex();
+	readonly tasks = new TaskRunner(systemClock, text => this.#t.fail(text));
 	readonly #t: ExecutionContext;
 
 	constructor(t: ExecutionContext) {
@@ -75,6 +78,7 @@ export class ScratchMirror {
 	/** Creates a follower that is stopped when the test ends. */
 	follower(options: Partial<MirrorFollowerOptions> = {}): MirrorFollower {
 		const follower = new MirrorFollower({
+			tasks: this.tasks,
 			directory: this.directory,
 			limitBytes: 1 << 20,
 			scanEveryMs: 3_600_000,

@@ -3,7 +3,6 @@
  * rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
 import createDebug from 'debug';
-import {LRUCache} from 'lru-cache';
 import pLimit from 'p-limit';
 import {describeError, HekafsError} from '../../system/errors.ts';
 import {errnoName, getSystemCode} from '../../system/posix/errno.ts';
@@ -11,9 +10,12 @@ import {close} from '../../system/posix/files.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
-import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {type Clock, pollUntil, withTimeout} from '../../system/util/wait.ts';
 import {type ChangedFile, DirtyQueue, type NameReport} from './dirty-queue.ts';
 import {findDifferingPaths, type TreeListings} from './listings.ts';
+import {MetadataCache} from './metadata-cache.ts';
+import {MirrorProgress} from './progress.ts';
 import {RetryList} from './retry-list.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
@@ -27,26 +29,17 @@ import {applyChanges, listPaths} from './apply-changes.ts';
 
 const debug = createDebug('hekafs:mirror');
 
-/** Changes are synced to disk after a pause of this length, or after DURABLE_WITHIN_MS if there is no pause. */
-const DURABLE_AFTER_MS = 3000;
-const DURABLE_WITHIN_MS = 10_000;
 /** Scanning the mount for fewer entries costs less than starting the processes that list the mirror and the bricks. */
 const LISTED_MIN_ENTRIES = 200;
 /** How often reported changes are applied while the bricks are being listed. */
 const LISTING_POLL_MS = 100;
-/**
- * How often the time of the last check is persisted while nothing changes. After a restart, the mirror can appear this
- * much older.
- */
-const PERSIST_SCAN_TIME_EVERY_MS = 600_000;
 /** Longer than a change of the server set takes. */
 const RESUME_WITHIN_MS = 30_000;
 /** How long an export waits for the changes that are queued when it is requested. */
 const DRAIN_BEFORE_EXPORT = {intervalMs: 20, timeoutMs: 10_000};
-/** A name and an inode number for each entry that the queue can hold. */
-const MIRRORED_AT_MAX = 4096;
 
 export interface MirrorFollowerOptions {
+	readonly tasks: TaskRunner;
 	/** The mirror's directory; created with mode 0700. */
 	readonly directory: string;
 	/** Receives the mirror of another filesystem or lineage. Must be on the same disk. Default: none, so it is deleted. */
@@ -79,6 +72,10 @@ interface FollowedMount {
 	readonly filesystem: string;
 	/** Aborted when the mount is no longer followed. */
 	readonly ended: AbortController;
+	/** Each mount has its own task, so that a call that hangs in one does not block the next. */
+	readonly task: Task;
+	/** Cancels the timer that wakes the task. */
+	cancelTimer: () => void;
 	hasTriedSeed: boolean;
 }
 
@@ -98,57 +95,36 @@ const toRescan = (path: BytePath): ChangedFile => ({
 	seen: undefined,
 });
 
-/** Runs the loop that updates the mirror, and tracks how complete and recent the mirror is. */
+/** Runs the task that updates the mirror. */
 export class MirrorFollower {
 	readonly #options: MirrorFollowerOptions;
+	readonly #clock: Clock;
 	readonly #store: MirrorStore;
 	readonly #ring: DirtyQueue;
+	readonly #progress: MirrorProgress;
+	readonly #metadata: MetadataCache;
 	readonly #schedule: ScanSchedule;
+	readonly #retries: RetryList;
 	readonly #index = new PathIndex();
-	readonly #retries = new RetryList();
 	/** See `ScanOptions.suspects`. */
 	readonly #suspects = new Set<bigint>();
-	/** By path and by inode number: the queue position up to which the mirror has its changes, while others are missing. */
-	readonly #mirroredAt = new LRUCache<BytePath | bigint, number>({max: MIRRORED_AT_MAX});
-	/** Counts the calls of `distrust`, and those that a complete pass has followed. */
-	#distrusted = 0;
-	#rescanned = 0;
 	/** Each export needs disk space for an archive. */
 	readonly #exportLock = pLimit(1);
 	#mount: FollowedMount | undefined;
-	#metadata: MirrorMetadata | undefined;
-	/** The metadata last persisted. */
-	#persisted: MirrorMetadata | undefined;
-	#syncTimer: NodeJS.Timeout | undefined;
-	/** Until when further changes restart that timer, by performance.now(). */
-	#syncDeferrableMs = 0;
-	/** The queue position that the last caller of `catchUp` waits for. */
-	#awaited: number | undefined;
 	/** The last result of `beginCheck`, until the changes before `head` are applied. */
 	#check: {readonly head: number; readonly checkedMs: number} | undefined;
 	/** Whether a scan has verified all contents since startup. */
 	#isVerified = false;
-	/** Queue positions: up to `#consumed` all entries were processed, and up to `#applied` all are in the mirror. */
-	#consumed: number;
-	#applied: number | undefined;
-	/**
-	 * Whether a processed change is missing from the mirror, which only a full scan fixes, and how often that happened.
-	 */
-	#isBehind = true;
-	#misses = 0;
 	/** Whether a change reported since the start of the last pass had no location. */
 	#hasUnlocated = false;
-	/** Whether the tree exceeded the limit when last measured. Only a full scan clears this. */
-	#isTooLarge = false;
-	/** The queue position before the last call of `#measure`. */
-	#measuredAt = 0;
+	/**
+	 * Set while the tree exceeds the limit, until a full scan succeeds. `measuredAt` is the queue position before the last
+	 * call of `#measure`.
+	 */
+	#tooLarge: {readonly measuredAt?: number} | undefined;
 	/** The largest files of the last measurement. */
 	#largest: readonly SizedFile[] = [];
-	/** Queue positions after the last local change and after the last remote change. */
-	#localUpTo = 0;
-	#remoteUpTo = 0;
-	/** Interrupts `#waitForChange`. */
-	#wake = (): void => undefined;
+	/** Whether a wait for the next queued change is pending. It cannot be cancelled, so all mounts share one. */
 	#isListening = false;
 	/** Why the mirror is not being updated, as a message for the admin. */
 	problem: string | undefined;
@@ -162,23 +138,31 @@ export class MirrorFollower {
 
 	constructor(options: MirrorFollowerOptions) {
 		this.#options = options;
+		const clock = (this.#clock = options.tasks.clock);
 		this.#store = new MirrorStore(options.directory, () => {
 			this.#ring.markModified();
 			// Do not wait for the end of the scan, which can take minutes or hang with the mount.
 			if (this.#mount !== undefined) this.#update(this.#mount, {updatedMs: Date.now(), quiet: false});
 		});
 		this.#ring = new DirtyQueue(options.ring);
-		this.#schedule = new ScanSchedule(options.scanEveryMs);
-		this.#consumed = this.#ring.head;
-		this.#metadata = this.#persisted = readMirrorMetadata(options.directory);
+		this.#progress = new MirrorProgress(this.#ring);
+		this.#schedule = new ScanSchedule(clock, options.scanEveryMs);
+		this.#retries = new RetryList(clock);
+		this.#metadata = new MetadataCache({
+			clock,
+			persist: async metadata => this.#store.sync(metadata),
+			onError: error => this.#reportWriteError(error),
+		});
+		const metadata = readMirrorMetadata(options.directory);
+		this.#metadata.load(metadata);
 		this.rootAttributes = new MirrorReader(options.directory).rootAttributes();
-		this.#store.files = this.#metadata?.files ?? 0;
-		this.#store.bytes = this.#metadata?.bytes ?? 0;
+		this.#store.files = metadata?.files ?? 0;
+		this.#store.bytes = metadata?.bytes ?? 0;
 	}
 
 	/** Returns the mirror's metadata if it mirrors this filesystem. */
 	getMetadata(filesystem: string): MirrorMetadata | undefined {
-		return this.#metadata?.filesystem === filesystem ? this.#metadata : undefined;
+		return this.#metadata.get(filesystem);
 	}
 
 	/** The number of paths that repeatedly could not be read. */
@@ -188,51 +172,37 @@ export class MirrorFollower {
 
 	/** The largest files, largest first, while the tree exceeds the limit; otherwise empty. */
 	get largest(): readonly SizedFile[] {
-		return this.#isTooLarge ? this.#largest : [];
+		return this.#tooLarge === undefined ? [] : this.#largest;
 	}
 
 	/** When to check whether a change has made the tree fit again; Infinity if there is no need. */
 	get #nextMeasurementMs(): number {
-		return this.#isTooLarge && this.#measuredAt !== this.#consumed ? this.#schedule.measurableMs : Infinity;
+		const mayFit = this.#tooLarge !== undefined && this.#tooLarge.measuredAt !== this.#progress.consumed;
+		return mayFit ? this.#schedule.measurableMs : Infinity;
 	}
 
-	/** Whether the mirror includes all changes made on this node. */
+	/** See `MirrorProgress.isComplete`. */
 	get isComplete(): boolean {
-		return this.#applied !== undefined && !this.#hasLocalChangesFrom(this.#applied);
-	}
-
-	#hasLocalChangesFrom(position: number): boolean {
-		const {head} = this.#ring;
-		return ((position - (head === this.#remoteUpTo ? this.#localUpTo : head)) | 0) < 0;
+		return this.#progress.isComplete;
 	}
 
 	/** Queues changes made on other nodes. */
 	queueRemoteChanges(changes: readonly RemoteChange[]): void {
 		const before = this.#ring.head;
-		if (before !== this.#remoteUpTo) this.#localUpTo = before;
 		for (const {path, file, ...report} of changes)
 			if (file === undefined) this.#ring.noteName(path, report);
 			else this.#ring.noteFile(file, path);
-		this.#remoteUpTo = this.#ring.head;
-		// The serving threads queued a local change in between.
-		if (this.#remoteUpTo !== ((before + changes.length) | 0)) this.#localUpTo = this.#remoteUpTo;
+		this.#progress.noteRemoteChanges(before, changes.length);
 	}
 
-	/** Call before the mirror replaces the mount, so that it refuses only the files that it really lacks. */
+	/** See `MirrorProgress.releaseMirroredChanges`. */
 	releaseMirroredChanges(): void {
-		this.#ring.clearSeen(({file, path}, position) => {
-			const upTo = this.#mirroredAt.get(file === 0n && path !== null ? path : file);
-			return upTo !== undefined && ((upTo - position) | 0) > 0;
-		});
+		this.#progress.releaseMirroredChanges();
 	}
 
 	/** Makes `catchUp` wait for a complete pass that starts after this call. */
 	distrust(): void {
-		this.#distrusted++;
-	}
-
-	get #needsScan(): boolean {
-		return this.#isBehind || this.#rescanned !== this.#distrusted;
+		this.#progress.requireScan('distrusted');
 	}
 
 	/**
@@ -242,7 +212,7 @@ export class MirrorFollower {
 	 */
 	listOutdatedPaths(): readonly BytePath[] | undefined {
 		const {head} = this.#ring;
-		const queued = this.#needsScan ? undefined : this.#ring.readFrom(this.#consumed);
+		const queued = this.#progress.needsScan ? undefined : this.#ring.readFrom(this.#progress.consumed);
 		if (queued === undefined || ((queued.next - head) | 0) < 0) return undefined;
 		if (queued.changes.some(({file, path}) => file === 0n && path === null)) return undefined;
 		return [...this.#retries.paths, ...queued.changes.flatMap(change => listPaths(change, this.#index))];
@@ -250,7 +220,7 @@ export class MirrorFollower {
 
 	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */
 	scanNowIfNeeded(): void {
-		if (!this.#needsScan) return;
+		if (!this.#progress.needsScan) return;
 		this.#schedule.scanNow();
 		this.#wake();
 	}
@@ -262,13 +232,13 @@ export class MirrorFollower {
 	 */
 	catchUp(extent: 'all' | 'readable' = 'all'): () => boolean {
 		const {head} = this.#ring;
-		if (this.#needsScan) this.#schedule.scanWhenAffordable();
-		if (head !== this.#consumed) this.#awaited = head;
-		this.#wake();
+		if (this.#progress.needsScan) this.#schedule.scanWhenAffordable();
+		this.#progress.noteAwaited(head);
+		if (this.#progress.needsScan || head !== this.#progress.consumed) this.#wake();
 		return () =>
-			!this.#needsScan &&
+			!this.#progress.needsScan &&
 			(extent === 'readable' || this.#retries.size === 0) &&
-			((this.#consumed - head) | 0) >= 0;
+			this.#progress.hasConsumed(head);
 	}
 
 	/**
@@ -276,14 +246,14 @@ export class MirrorFollower {
 	 * @returns A function to call once the journals' changes are queued. `isIdle`: whether no writer was announced.
 	 */
 	beginCheck(): (isIdle: boolean) => void {
-		const [checkedMs, consumed, mount] = [Date.now(), this.#consumed, this.#mount];
+		const [checkedMs, consumed, mount] = [Date.now(), this.#progress.consumed, this.#mount];
 		return isIdle => {
 			if (mount === undefined || mount !== this.#mount || this.isServed) return;
 			const {head} = this.#ring;
-			if (this.#needsScan) {
+			if (this.#progress.needsScan) {
 				this.#schedule.scanWhenAffordable();
 				this.#wake();
-			} else if (head !== this.#consumed) this.#check = {head, checkedMs};
+			} else if (head !== this.#progress.consumed) this.#check = {head, checkedMs};
 			else
 				this.#update(mount, {
 					checkedMs,
@@ -298,21 +268,36 @@ export class MirrorFollower {
 	 */
 	follow(root: MountedRoot, filesystem: string): void {
 		const metadata = this.getMetadata(filesystem);
-		const scanDueMs = Date.now() + this.#schedule.nextScanMs - performance.now();
-		if (metadata === undefined || !canSkipRescan(metadata.checkedMs, scanDueMs, Date.now()))
-			this.#applied = undefined;
-		this.#isBehind ||= this.#applied === undefined;
-		if (this.#isBehind) this.#schedule.scanNow();
+		const scanDueMs = Date.now() + this.#schedule.nextScanMs - this.#clock.now();
+		this.#progress.switchMount(
+			metadata !== undefined && canSkipRescan(metadata.checkedMs, scanDueMs, Date.now()),
+		);
+		if (this.#progress.isBehind) this.#schedule.scanNow();
 		else this.#schedule.postponeScan();
-		this.#mount?.ended.abort();
-		this.#mount = {
+		this.#endMount();
+		const mount: FollowedMount = {
 			root: {path: root.path, connection: root.connection},
 			filesystem,
 			ended: new AbortController(),
+			task: this.#options.tasks.run('update the mirror', {atLeastEveryMs: Infinity}, async () =>
+				this.#run(mount),
+			),
+			cancelTimer: () => undefined,
 			hasTriedSeed: false,
 		};
+		this.#mount = mount;
 		this.#wake();
-		void this.#run(this.#mount);
+	}
+
+	#endMount(): void {
+		this.#mount?.ended.abort();
+		this.#mount?.cancelTimer();
+		void this.#mount?.task.stop();
+		this.#mount = undefined;
+	}
+
+	#wake(): void {
+		this.#mount?.task.wake();
 	}
 
 	/** See `MirrorStore.whileFrozen`. */
@@ -333,44 +318,50 @@ export class MirrorFollower {
 		await this.#exportLock(async () => {
 			// The receiver's scan cannot detect a missing change that left the attributes as they were.
 			const {head} = this.#ring;
-			const isDrained = await pollUntil(() => ((this.#consumed - head) | 0) >= 0, DRAIN_BEFORE_EXPORT);
+			const isDrained = await pollUntil(() => this.#progress.hasConsumed(head), {
+				...DRAIN_BEFORE_EXPORT,
+				clock: this.#clock,
+			});
 			signal.throwIfAborted();
 			const isOutdated =
-				!isDrained || this.isServed || this.#isBehind || this.#retries.size > 0 || this.problem !== undefined;
+				!isDrained ||
+				this.isServed ||
+				this.#progress.isBehind ||
+				this.#retries.size > 0 ||
+				this.problem !== undefined;
 			if (this.getMetadata(filesystem) === undefined || isOutdated)
 				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
 			if (this.#store.bytes > limitBytes)
 				throw new HekafsError('HEKAFS_REFUSED', "the mirror exceeds the receiver's --mirror-limit");
 			// The archive includes the persisted counts of files and bytes.
-			await this.#sync();
+			await this.#metadata.sync();
 			await exportMirror(this.#store, this.#options.directory, send, signal);
 		});
 	}
 
 	/** Stops following and syncs the mirror. A call that hangs in the mount is abandoned. */
 	async stop(): Promise<void> {
-		this.#mount?.ended.abort();
-		this.#mount = undefined;
-		this.#wake();
+		this.#endMount();
 		await this.flush();
 	}
 
 	/** Syncs the changes so far to disk. Never rejects. */
 	async flush(): Promise<void> {
-		if (this.#syncTimer !== undefined) await this.#sync();
+		await this.#metadata.flush();
 	}
 
+	/** Does all work that is due. */
 	async #run(mount: FollowedMount): Promise<void> {
 		const schedule = this.#schedule;
 		while (this.#mount === mount) {
-			if (performance.now() >= this.#nextMeasurementMs) await this.#measure(mount);
+			if (this.#clock.now() >= this.#nextMeasurementMs) await this.#measure(mount);
 			const {head} = this.#ring;
 			const dueMs = Math.min(schedule.nextScanMs, this.#getApplyTimeMs(head));
-			if (performance.now() < dueMs) {
-				await this.#waitForChange(head, Math.min(dueMs, this.#nextMeasurementMs) - performance.now());
-				continue;
+			if (this.#clock.now() < dueMs) {
+				this.#scheduleRun(mount, head, Math.min(dueMs, this.#nextMeasurementMs));
+				return;
 			}
-			const start = performance.now();
+			const start = this.#clock.now();
 			try {
 				await (schedule.isScanDue ? this.#fullScan(mount) : this.#applyReported(mount));
 			} catch (error) {
@@ -379,39 +370,39 @@ export class MirrorFollower {
 		}
 	}
 
-	/** Returns when the queued changes or the retries are due, by performance.now(); Infinity if there are none. */
+	/** Returns when the queued changes or the retries are due; Infinity if there are none. */
 	#getApplyTimeMs(head: number): number {
-		if (head === this.#consumed) return Math.max(this.#retries.nextMs, this.#schedule.cooldownUntilMs);
-		const origin = this.#hasLocalChangesFrom(this.#consumed) ? 'local' : 'remote';
-		return this.#schedule.getApplyTimeMs(head, this.#awaited === undefined ? origin : 'awaited');
+		if (head === this.#progress.consumed)
+			return Math.max(this.#retries.nextMs, this.#schedule.cooldownUntilMs);
+		return this.#schedule.getApplyTimeMs(head, this.#progress.urgency);
 	}
 
 	/** Makes a full scan due if the tree fits again. A scan that fails costs far more than a measurement. */
 	async #measure(mount: FollowedMount): Promise<void> {
-		const consumed = this.#consumed;
+		const consumed = this.#progress.consumed;
 		const bytes = await this.#scan(mount, async scan => scan.measure()).catch(() => undefined);
 		if (bytes === undefined) {
 			this.#schedule.recordMeasurement(this.cluster, 0);
 			return;
 		}
-		this.#measuredAt = consumed;
+		this.#tooLarge &&= {measuredAt: consumed};
 		if (bytes <= this.#options.limitBytes) this.#schedule.scanNow();
 	}
 
-	async #waitForChange(head: number, limitMs: number): Promise<void> {
-		// An Atomics wait cannot be cancelled, so start only one at a time.
-		if (!this.#isListening)
-			void this.#ring.waitBeyond(head).then(() => {
-				this.#isListening = false;
-				this.#wake();
-			});
+	/**
+	 * Wakes the task at `dueMs`, or when the queue grows beyond `head`. The timer is not coalesced, because its delay
+	 * bounds what the mirror lacks if quorum is lost.
+	 */
+	#scheduleRun(mount: FollowedMount, head: number, dueMs: number): void {
+		if (this.#mount !== mount) return;
+		mount.cancelTimer();
+		mount.cancelTimer = this.#clock.after(Math.max(1, dueMs - this.#clock.now()), mount.task.wake);
+		if (this.#isListening) return;
 		this.#isListening = true;
-		let timer: NodeJS.Timeout | undefined;
-		await new Promise<void>(resolve => {
-			this.#wake = resolve;
-			timer = setTimeout(resolve, Math.max(1, limitMs)).unref();
+		void this.#ring.waitBeyond(head).then(() => {
+			this.#isListening = false;
+			this.#wake();
 		});
-		clearTimeout(timer);
 	}
 
 	#handleFailure(error: unknown, startMs: number): void {
@@ -421,8 +412,8 @@ export class MirrorFollower {
 			// Skip these changes, since a retry would exceed the limit again. After other failures they stay queued.
 			this.#advance(this.#ring.head, false);
 			// Otherwise continuous changes would postpone the full scan indefinitely.
-			if (!this.#isTooLarge || this.#schedule.isScanDue) this.#schedule.recordTooLarge(startMs);
-			this.#isTooLarge = true;
+			if (this.#tooLarge === undefined || this.#schedule.isScanDue) this.#schedule.recordTooLarge(startMs);
+			this.#tooLarge ??= {};
 			return;
 		}
 		this.#schedule.recordFailure();
@@ -447,19 +438,11 @@ export class MirrorFollower {
 	 * @param areApplied Whether all consumed changes are in the mirror or in `#retries`.
 	 */
 	#advance(upTo: number, areApplied: boolean): void {
-		this.#consumed = upTo;
-		if (((upTo - (this.#awaited ?? upTo)) | 0) >= 0) this.#awaited = undefined;
 		if (!areApplied) {
-			this.#isBehind = true;
-			this.#misses++;
+			this.#progress.requireScan('behind');
 			this.#retries.clear();
 		}
-		if (this.#isBehind) return;
-		// Waiting for a path that stays unreadable would be in vain.
-		if (this.#retries.size === this.unreadable) this.#applied = upTo;
-		if (this.#retries.size > 0) return;
-		this.#ring.markApplied(upTo);
-		if (upTo === this.#ring.head) this.#mirroredAt.clear();
+		this.#progress.advance(upTo, this.#retries);
 	}
 
 	/** @throws ScanAbortedError unless the mirror may be updated from this mount. */
@@ -494,14 +477,14 @@ export class MirrorFollower {
 			listings,
 			known: this.#index,
 			suspects: this.#suspects,
-			onCompare: path => {
-				const {head} = this.#ring;
-				return ino => void this.#mirroredAt.set(path, head).set(ino, head);
-			},
+			onCompare: path => this.#progress.beginComparison(path),
 			onRootMirrored: statx => (this.rootAttributes = Buffer.concat([statx], STATX_SIZE)),
-			onMeasured: ({largest}, tookMs) => {
-				this.#largest = largest;
-				this.#schedule.recordMeasurement(this.cluster, tookMs);
+			onMeasure: () => {
+				const startMs = this.#clock.now();
+				return ({largest}) => {
+					this.#largest = largest;
+					this.#schedule.recordMeasurement(this.cluster, this.#clock.now() - startMs);
+				};
 			},
 			canContinue,
 			...more,
@@ -519,43 +502,12 @@ export class MirrorFollower {
 	}
 
 	#update({filesystem}: FollowedMount, changed: Partial<MirrorMetadata>): void {
-		const before = this.getMetadata(filesystem);
-		if (before === undefined) return;
-		const metadata = (this.#metadata = {
-			...before,
-			files: this.#store.files,
-			bytes: this.#store.bytes,
-			...changed,
-		});
-		const persisted = this.#persisted;
-		const isPersisted =
-			persisted?.updatedMs === metadata.updatedMs &&
-			persisted.quiet === metadata.quiet &&
-			metadata.checkedMs - persisted.checkedMs <= PERSIST_SCAN_TIME_EVERY_MS;
-		if (isPersisted) return;
-		if (this.#syncTimer === undefined) {
-			this.#syncTimer = setTimeout(() => void this.#sync(), DURABLE_AFTER_MS).unref();
-			this.#syncDeferrableMs = performance.now() + DURABLE_WITHIN_MS - DURABLE_AFTER_MS;
-		}
-		// The disk must not keep describing a changed mirror as a snapshot.
-		if (persisted?.quiet === false && performance.now() < this.#syncDeferrableMs) this.#syncTimer.refresh();
-	}
-
-	async #sync(): Promise<void> {
-		clearTimeout(this.#syncTimer);
-		this.#syncTimer = undefined;
-		const metadata = this.#metadata!;
-		try {
-			await this.#store.sync(metadata);
-			this.#persisted = metadata;
-		} catch (error) {
-			this.#reportWriteError(error);
-		}
+		this.#metadata.update(filesystem, {files: this.#store.files, bytes: this.#store.bytes, ...changed});
 	}
 
 	/** Runs a full scan. One pass suffices, because the changes made during it are queued. */
 	async #fullScan(mount: FollowedMount): Promise<void> {
-		const startMs = performance.now();
+		const startMs = this.#clock.now();
 		await this.#store.prepare();
 		const {directory, archiveDirectory} = this.#options;
 		const found = await fetchMirrorMetadata(directory);
@@ -563,20 +515,19 @@ export class MirrorFollower {
 		if (found?.filesystem !== mount.filesystem && archiveDirectory !== undefined)
 			await this.#store.archive(archiveDirectory, () => this.#requireFollowing(mount));
 		// The mirror may have been deleted externally.
-		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata = undefined;
+		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata.load(undefined);
 		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
-		const [from, misses, distrusted] = [this.#ring.head, this.#misses, this.#distrusted];
-		const isRoutine = !this.#needsScan;
+		const [from, endScan] = [this.#ring.head, this.#progress.beginScan()];
+		const isRoutine = !this.#progress.needsScan;
 		this.#hasUnlocated = false;
 		this.#suspectQueued();
 		await this.#pass(mount, isRoutine);
-		this.#rescanned = distrusted;
+		endScan();
 		// Clear this only now: a single file can fit although the whole tree is too large.
 		this.problem = undefined;
-		this.#isTooLarge = false;
-		this.#isBehind &&= misses !== this.#misses;
+		this.#tooLarge = undefined;
 		// The pass covered everything reported before it started, unless it relied on one brick.
-		this.#advance(!isRoutine && ((from - this.#consumed) | 0) > 0 ? from : this.#consumed, true);
+		this.#advance(isRoutine || this.#progress.hasConsumed(from) ? this.#progress.consumed : from, true);
 		this.#schedule.recordScan(this.cluster, startMs);
 		this.#scheduleSearch();
 	}
@@ -594,7 +545,7 @@ export class MirrorFollower {
 			const root = await this.#store.readRootRecord();
 			this.rootAttributes = root && Buffer.concat([root.statx], STATX_SIZE);
 			Object.assign(this.#store, {files: metadata.files, bytes: metadata.bytes});
-			this.#metadata = this.#persisted = metadata;
+			this.#metadata.load(metadata);
 			this.#isVerified = false;
 		} catch (error) {
 			if (!signal.aborted) onProblem(`reading the first mirror file by file: ${describeError(error)}`);
@@ -603,7 +554,7 @@ export class MirrorFollower {
 
 	/** A pass stands in for the queued changes, so it must not skip their files. */
 	#suspectQueued(): void {
-		for (const {file, isRead} of this.#ring.readFrom(this.#consumed)?.changes ?? [])
+		for (const {file, isRead} of this.#ring.readFrom(this.#progress.consumed)?.changes ?? [])
 			if (file !== 0n && !isRead) this.#suspects.add(file);
 	}
 
@@ -615,12 +566,12 @@ export class MirrorFollower {
 	/** Runs one pass over the whole tree. */
 	async #pass(mount: FollowedMount, isRoutine: boolean): Promise<void> {
 		const {filesystem} = mount;
-		const [checkedMs, startMs] = [Date.now(), performance.now()];
+		const [checkedMs, startMs] = [Date.now(), this.#clock.now()];
 		const before = this.getMetadata(filesystem);
 		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
 		// A pass can take long, so reported changes are applied in between.
 		const between = async (): Promise<void> => {
-			if (performance.now() >= this.#getApplyTimeMs(this.#ring.head)) await this.#applyReported(mount);
+			if (this.#clock.now() >= this.#getApplyTimeMs(this.#ring.head)) await this.#applyReported(mount);
 		};
 		const {revision} = this.#ring;
 		const suspects = [...this.#suspects];
@@ -644,8 +595,8 @@ export class MirrorFollower {
 		// A killed process may have persisted counts that do not match the files.
 		if (before === undefined || (isWalked && isUnchanged && unreadable.size === 0))
 			Object.assign(this.#store, {files, bytes});
-		if (before === undefined) this.#metadata = this.#persisted = {...first, files, bytes};
-		this.scanMs = Math.round(performance.now() - startMs);
+		if (before === undefined) this.#metadata.load({...first, files, bytes});
+		this.scanMs = Math.round(this.#clock.now() - startMs);
 		// A pass that has verified the contents, or during which much was copied, does not predict the next.
 		if (this.#isVerified && 10 * (this.#ring.revision - revision) < this.#store.files)
 			this.#schedule.recordPass(this.scanMs, this.#store.files);
@@ -674,7 +625,7 @@ export class MirrorFollower {
 		});
 		// A change that names only an inode would be lost before the index is complete.
 		await mirrored.catch(() => undefined);
-		while ((await withTimeout(differing, LISTING_POLL_MS, () => null)) === null) await between();
+		while ((await withTimeout(differing, LISTING_POLL_MS, () => null, this.#clock)) === null) await between();
 		debug('differing paths: %o', await differing);
 		return differing;
 	}
@@ -697,13 +648,13 @@ export class MirrorFollower {
 
 	/** Applies the queued changes, and retries the unreadable paths that are due. */
 	async #applyReported(mount: FollowedMount): Promise<void> {
-		const startMs = performance.now();
-		const reported = this.getMetadata(mount.filesystem) && this.#ring.readFrom(this.#consumed);
+		const startMs = this.#clock.now();
+		const reported = this.getMetadata(mount.filesystem) && this.#ring.readFrom(this.#progress.consumed);
 		const next = reported?.next ?? this.#ring.head;
 		const isFound = reported !== undefined && (await this.#applyWithRetries(mount, reported.changes));
 		this.#advance(next, isFound);
-		if (this.#check !== undefined && ((next - this.#check.head) | 0) >= 0) {
-			if (!this.#needsScan) this.#update(mount, {checkedMs: this.#check.checkedMs});
+		if (this.#check !== undefined && this.#progress.hasConsumed(this.#check.head)) {
+			if (!this.#progress.needsScan) this.#update(mount, {checkedMs: this.#check.checkedMs});
 			this.#check = undefined;
 		}
 		this.#hasUnlocated ||= !isFound;
@@ -716,10 +667,10 @@ export class MirrorFollower {
 
 	/** @returns As `applyChanges`. */
 	async #applyWithRetries(mount: FollowedMount, changes: readonly ChangedFile[]): Promise<boolean> {
-		const startMs = performance.now();
+		const startMs = this.#clock.now();
 		const retried = this.#retries.listDue(new Set(changes.flatMap(change => listPaths(change, this.#index))));
 		// During a full scan the tree may fit again.
-		const isTooLarge = this.#isTooLarge && !this.#schedule.isScanDue;
+		const isTooLarge = this.#tooLarge !== undefined && !this.#schedule.isScanDue;
 		const apply = async (scan: Scan) => {
 			const isFound = await applyChanges(scan, this.#index, this.#suspects, [
 				...changes,
@@ -728,7 +679,7 @@ export class MirrorFollower {
 			return {isFound, failed: scan.unreadable};
 		};
 		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});
-		this.#retries.update(retried, failed, performance.now() - startMs);
+		this.#retries.update(retried, failed, this.#clock.now() - startMs);
 		return isFound;
 	}
 }

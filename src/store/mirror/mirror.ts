@@ -105,8 +105,10 @@ export class Mirror {
 	timesServed = 0;
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
+		const {tasks} = node();
 		this.#follower = new MirrorFollower({
 			...options,
+			tasks,
 			scanEveryMs: SCAN_EVERY_MS,
 			ring: overlay.changed,
 			beforeReplacing: async path => {
@@ -116,7 +118,7 @@ export class Mirror {
 				await this.#commits.save();
 			},
 		});
-		this.#commits = new PendingCommits(options.directory, this.#follower);
+		this.#commits = new PendingCommits(options.directory, this.#follower, tasks);
 		this.#overlay = overlay;
 		this.#node = node;
 		this.#options = options;
@@ -276,6 +278,7 @@ export class Mirror {
 	/** Stops following and syncs the mirror to disk. */
 	async stop(): Promise<void> {
 		this.#isStopped = true;
+		this.#commits.stop();
 		await this.#follower.stop();
 	}
 

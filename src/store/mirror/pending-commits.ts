@@ -7,9 +7,10 @@ import {rm} from 'node:fs/promises';
 import pLimit from 'p-limit';
 import {listAncestors, toBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {replaceFileAsync} from '../../system/util/replace-file.ts';
-import {sleep, unrefClock} from '../../system/util/wait.ts';
+import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {REMOVAL_OPERATIONS, type JournalRecord, type FileState} from '../journal/format.ts';
 
+/** How often the list is compared with the mirror, unless it is empty. */
 const POLL_MS = 100;
 
 const getListPath = (mirrorDirectory: string): string => `${mirrorDirectory}.pending`;
@@ -44,15 +45,26 @@ export class PendingCommits {
 	readonly #states: Map<BytePath, string>;
 	#savedStates: ReadonlyMap<BytePath, string>;
 	readonly #writeLock = pLimit(1);
+	readonly #task: Task;
 	#isSaved = true;
 	#isApplied: (() => boolean) | undefined;
 
-	constructor(mirrorDirectory: string, follower: CommitFollower) {
+	constructor(mirrorDirectory: string, follower: CommitFollower, tasks: TaskRunner) {
 		this.#file = getListPath(mirrorDirectory);
 		this.#follower = follower;
 		this.#states = readPendingCommits(mirrorDirectory);
 		this.#savedStates = new Map(this.#states);
-		if (this.#states.size > 0) void this.#removeApplied();
+		if (this.#states.size > 0) this.#isApplied = follower.catchUp('readable');
+		this.#task = tasks.run(
+			'track the transactions in the mirror',
+			{atLeastEveryMs: () => (this.#states.size > 0 ? POLL_MS : Infinity), pauseMs: POLL_MS},
+			async () => this.#removeApplied(),
+		);
+	}
+
+	/** Stops removing paths from the list. Does not wait for the disk. */
+	stop(): void {
+		void this.#task.stop();
 	}
 
 	/** Adds the paths of a transaction's records, which must already be queued for the follower. */
@@ -64,7 +76,8 @@ export class PendingCommits {
 				REMOVAL_OPERATIONS.has(operation) ? '' : describeEntryState(after),
 			);
 		this.#saveSoon();
-		void this.#removeApplied();
+		this.#isApplied = this.#follower.catchUp('readable');
+		this.#task.wake();
 	}
 
 	/**
@@ -102,20 +115,18 @@ export class PendingCommits {
 	}
 
 	async #removeApplied(): Promise<void> {
-		const isApplied = (this.#isApplied = this.#follower.catchUp('readable'));
-		while (this.#states.size > 0 && this.#isApplied === isApplied) {
-			await sleep(unrefClock, POLL_MS);
-			const listed = isApplied() ? this.#follower.listOutdatedPaths() : undefined;
-			if (listed === undefined) continue;
-			const outdated = new Set(listed);
-			const applied = [...this.#states.keys()].filter(
-				path => ![path, ...listAncestors(path)].some(each => outdated.has(each)),
-			);
-			if (applied.length === 0) continue;
-			await this.#follower.flush();
-			if (this.#isApplied !== isApplied) return;
-			for (const path of applied) this.#states.delete(path);
-			this.#saveSoon();
-		}
+		const isApplied = this.#isApplied;
+		const listed = isApplied?.() === true ? this.#follower.listOutdatedPaths() : undefined;
+		if (listed === undefined) return;
+		const outdated = new Set(listed);
+		const applied = [...this.#states.keys()].filter(
+			path => ![path, ...listAncestors(path)].some(each => outdated.has(each)),
+		);
+		if (applied.length === 0) return;
+		await this.#follower.flush();
+		// Another transaction may have changed these paths meanwhile.
+		if (this.#isApplied !== isApplied) return;
+		for (const path of applied) this.#states.delete(path);
+		this.#saveSoon();
 	}
 }

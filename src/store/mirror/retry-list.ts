@@ -1,5 +1,6 @@
 /** Tracks the paths that a scan could not read, such as a file that keeps changing or is in split brain. */
 import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
+import {type Clock} from '../../system/util/wait.ts';
 
 const FIRST_DELAY_MS = 250;
 const DELAY_MAX_MS = 10_000;
@@ -9,6 +10,11 @@ const RETRY_SHARE = 10;
 /** The paths at or below which the mirror has an older state, each with an exponential backoff. */
 export class RetryList {
 	readonly #entries = new Map<BytePath, {readonly failures: number; readonly dueMs: number}>();
+	readonly #clock: Clock;
+
+	constructor(clock: Clock) {
+		this.#clock = clock;
+	}
 
 	get paths(): readonly BytePath[] {
 		return [...this.#entries.keys()];
@@ -23,7 +29,7 @@ export class RetryList {
 		return [...this.#entries.values()].filter(({failures}) => failures > 1).length;
 	}
 
-	/** When the next retry is due, by performance.now(); Infinity if the list is empty. */
+	/** When the next retry is due; Infinity if the list is empty. */
 	get nextMs(): number {
 		return [...this.#entries.values()].reduce((first, {dueMs}) => Math.min(first, dueMs), Infinity);
 	}
@@ -35,7 +41,7 @@ export class RetryList {
 
 	/** Lists the paths whose delay has ended, or that are about to be read anyway. */
 	listDue(reported: ReadonlySet<BytePath>): readonly BytePath[] {
-		const nowMs = performance.now();
+		const nowMs = this.#clock.now();
 		return this.paths.filter(path => this.#entries.get(path)!.dueMs <= nowMs || reported.has(path));
 	}
 
@@ -50,7 +56,7 @@ export class RetryList {
 			const failures = this.#entries.get(path)?.failures ?? 0;
 			const delayMs = Math.min(DELAY_MAX_MS, FIRST_DELAY_MS * 2 ** failures);
 			const dueMs =
-				performance.now() + (delayMs < DELAY_MAX_MS ? delayMs : Math.max(delayMs, tookMs * RETRY_SHARE));
+				this.#clock.now() + (delayMs < DELAY_MAX_MS ? delayMs : Math.max(delayMs, tookMs * RETRY_SHARE));
 			this.#entries.set(path, {failures: failures + 1, dueMs});
 		}
 	}

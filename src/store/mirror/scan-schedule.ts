@@ -1,5 +1,6 @@
 /** Decides when the follower scans the mount. */
 import {type BytePath} from '../../system/util/byte-path.ts';
+import {type Clock} from '../../system/util/wait.ts';
 
 /** A client usually makes several changes in a row, so the follower waits for a pause of this length, up to a limit. */
 const DEBOUNCE_MS = 100;
@@ -39,17 +40,13 @@ export interface ClusterScale {
 	readonly slowdown: number;
 }
 
-/** Returns when the cooldown ends for work that started at `startMs` and has just finished. */
-const getCooldownEndMs = (startMs: number, maxMs = COOLDOWN_MAX_MS): number => {
-	const now = performance.now();
-	return now + Math.min(maxMs, (now - startMs) * (UPDATE_SHARE - 1));
-};
+/** Returns when the cooldown ends after work from `startMs` to `endMs`. */
+const getCooldownEndMs = (startMs: number, endMs: number, maxMs = COOLDOWN_MAX_MS): number =>
+	endMs + Math.min(maxMs, (endMs - startMs) * (UPDATE_SHARE - 1));
 
-/**
- * Rate-limits the follower, balancing the mirror's freshness against the load on users. Times are by
- * performance.now().
- */
+/** Rate-limits the follower, balancing the mirror's freshness against the load on users. Times are by the given clock. */
 export class ScanSchedule {
+	readonly #clock: Clock;
 	readonly #scanEveryMs: number;
 	/** The most recent full passes, oldest first. */
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
@@ -68,7 +65,8 @@ export class ScanSchedule {
 	#measurableMs = 0;
 
 	/** @param scanEveryMs Minimum interval between routine full scans. */
-	constructor(scanEveryMs: number) {
+	constructor(clock: Clock, scanEveryMs: number) {
+		this.#clock = clock;
 		this.#scanEveryMs = scanEveryMs;
 	}
 
@@ -79,7 +77,7 @@ export class ScanSchedule {
 
 	/** Whether a full scan is due now. */
 	get isScanDue(): boolean {
-		return performance.now() >= this.#nextScanMs;
+		return this.#clock.now() >= this.#nextScanMs;
 	}
 
 	/** Until when reported changes are held back. */
@@ -93,7 +91,7 @@ export class ScanSchedule {
 	 * @param urgency `awaited` if a reader waits for a change; otherwise `local` if one was made or seen on this node.
 	 */
 	getApplyTimeMs(head: number, urgency: 'awaited' | 'local' | 'remote'): number {
-		const now = performance.now();
+		const now = this.#clock.now();
 		if (this.#burst?.head !== head) this.#burst = {head, firstMs: this.#burst?.firstMs ?? now, lastMs: now};
 		const {firstMs, lastMs} = this.#burst;
 		const pauseMs = urgency === 'awaited' ? 0 : Math.min(lastMs + DEBOUNCE_MS, firstMs + DEBOUNCE_MAX_MS);
@@ -114,15 +112,15 @@ export class ScanSchedule {
 	 * @param paths The paths of those changes.
 	 */
 	startCooldown(startMs: number, paths: ReadonlyArray<BytePath | null> = []): void {
-		const [previous, endMs] = [this.#previous, performance.now()];
+		const [previous, endMs] = [this.#previous, this.#clock.now()];
 		const isRepeated =
 			previous !== undefined &&
 			startMs - previous.endMs < REMOTE_COOLDOWN_MAX_MS &&
 			paths.some(path => previous.paths.has(path));
 		this.#previous = {paths: new Set(paths), endMs};
-		this.#cooldownUntilMs = getCooldownEndMs(startMs);
+		this.#cooldownUntilMs = getCooldownEndMs(startMs, endMs);
 		this.#remoteCooldownUntilMs = Math.max(
-			getCooldownEndMs(startMs, REMOTE_COOLDOWN_MAX_MS),
+			getCooldownEndMs(startMs, endMs, REMOTE_COOLDOWN_MAX_MS),
 			isRepeated ? endMs + REPEAT_COOLDOWN_MS : 0,
 		);
 		this.#burst = undefined;
@@ -130,7 +128,7 @@ export class ScanSchedule {
 
 	/** Postpones the next full scan to at least the minimum interval from now. */
 	postponeScan(): void {
-		this.#nextScanMs = Math.max(this.#nextScanMs, performance.now() + this.#scanEveryMs);
+		this.#nextScanMs = Math.max(this.#nextScanMs, this.#clock.now() + this.#scanEveryMs);
 	}
 
 	/** Makes a full scan due now. */
@@ -140,14 +138,14 @@ export class ScanSchedule {
 
 	/** Schedules the next full scan after a completed one. */
 	recordScan({nodes, slowdown}: ClusterScale, startMs: number): void {
-		this.#scanCooldownUntilMs = getCooldownEndMs(startMs);
+		this.#scanCooldownUntilMs = getCooldownEndMs(startMs, this.#clock.now());
 		// Use the fastest pass: one that read a lot or waited for a server does not predict the next.
 		const passMs = this.#passes.length === 0 ? 0 : Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(SCAN_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const routineMs =
 			Math.max(this.#scanEveryMs * Math.max(1, passMs / ROUTINE_PASS_MS), passMs * share) * slowdown;
-		this.#nextScanMs = performance.now() + Math.min(SCAN_INTERVAL_MAX_MS, routineMs);
-		this.#affordableMs = performance.now() + passMs * Math.max(1, nodes - 1);
+		this.#nextScanMs = this.#clock.now() + Math.min(SCAN_INTERVAL_MAX_MS, routineMs);
+		this.#affordableMs = this.#clock.now() + passMs * Math.max(1, nodes - 1);
 	}
 
 	/** Brings the next full scan forward, because clients read from the servers until it has run. */
@@ -160,7 +158,7 @@ export class ScanSchedule {
 	 * successful one.
 	 */
 	recordTooLarge(startMs: number): void {
-		const now = performance.now();
+		const now = this.#clock.now();
 		this.#nextScanMs = Math.max(
 			this.#nextScanMs,
 			now + this.#scanEveryMs + (now - startMs) * TOO_LARGE_SHARE,
@@ -175,12 +173,12 @@ export class ScanSchedule {
 
 	/** Records how long measuring the tree took. */
 	recordMeasurement({nodes}: ClusterScale, tookMs: number): void {
-		this.#measurableMs = performance.now() + Math.max(RETRY_MS, tookMs * Math.max(SCAN_SHARE, nodes));
+		this.#measurableMs = this.#clock.now() + Math.max(RETRY_MS, tookMs * Math.max(SCAN_SHARE, nodes));
 	}
 
 	/** Schedules a retry after a failure. */
 	recordFailure(): void {
-		const now = performance.now();
+		const now = this.#clock.now();
 		this.#nextScanMs = this.isScanDue ? now + RETRY_MS : Math.min(this.#nextScanMs, now + RETRY_MS);
 		this.#cooldownUntilMs = now + RETRY_REPORTED_MS;
 		this.#affordableMs = Math.max(this.#affordableMs, now + RETRY_MS);

@@ -101,8 +101,8 @@ export interface ScanOptions {
 	readonly verifies?: boolean;
 	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
 	readonly isTooLarge?: boolean;
-	/** Called with each measurement of the tree, and its duration. */
-	readonly onMeasured?: (size: TreeSize, tookMs: number) => void;
+	/** Called before each measurement of the tree. Its result is called with the size. */
+	readonly onMeasure?: () => (size: TreeSize) => void;
 }
 
 /** Descriptors of a directory in the mount and of its counterpart in the mirror. */
@@ -662,9 +662,9 @@ export class Scan {
 
 	/** Returns the size of the readable content in the mount, in bytes. */
 	async measure(): Promise<number> {
-		const startMs = performance.now();
+		const onMeasured = this.#options.onMeasure?.();
 		const size = await measureTree(this.#options.root, HIDDEN);
-		this.#options.onMeasured?.(size, performance.now() - startMs);
+		onMeasured?.(size);
 		return size.bytes;
 	}
 }

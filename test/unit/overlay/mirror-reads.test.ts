@@ -298,11 +298,16 @@ test('without quorum, refuses the paths of a transaction until the mirror has th
 	fs.renameSync(mirror.at('temporary'), mirror.at('replaced'));
 	const names = ['copied', 'created', 'replaced', 'removed'].map(assumeBytePath);
 	let [isCaughtUp, outdated] = [false, names.slice(1)];
-	const pending = new PendingCommits(mirror.directory, {
-		catchUp: () => () => isCaughtUp,
-		listOutdatedPaths: () => outdated,
-		flush: async () => Promise.resolve(),
-	});
+	const pending = new PendingCommits(
+		mirror.directory,
+		{
+			catchUp: () => () => isCaughtUp,
+			listOutdatedPaths: () => outdated,
+			flush: async () => Promise.resolve(),
+		},
+		mirror.tasks,
+	);
+	t.teardown(() => pending.stop());
 	pending.add(
 		names.map(name => {
 			const {mode, uid, gid} = fs.statSync(mirror.at(name));

@@ -2,6 +2,9 @@
 import test from 'ava';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScanSchedule} from '../../../../src/store/mirror/scan-schedule.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
+
+const clock = new FakeClock();
 
 /** Returns the interval after a full scan in seconds, rounded down to a multiple of ten. */
 const getIntervalS = (
@@ -10,10 +13,10 @@ const getIntervalS = (
 	earlier?: {ms: number; files: number},
 	slowdown = 1,
 ): number => {
-	const schedule = new ScanSchedule(10_000);
+	const schedule = new ScanSchedule(clock, 10_000);
 	if (earlier !== undefined) schedule.recordPass(earlier.ms, earlier.files);
 	schedule.recordPass(passMs, 200);
-	const nowMs = performance.now();
+	const nowMs = clock.now();
 	schedule.recordScan({nodes, slowdown}, nowMs);
 	return Math.floor((schedule.nextScanMs - nowMs) / 10_000) * 10;
 };
@@ -37,8 +40,8 @@ test('scans less often on an idle node, but at least once an hour', t => {
 });
 
 test('delays the next full scan after a long one, but not reported changes', t => {
-	const schedule = new ScanSchedule(10_000);
-	const nowMs = performance.now();
+	const schedule = new ScanSchedule(clock, 10_000);
+	const nowMs = clock.now();
 	schedule.recordPass(1000, 200);
 	schedule.recordScan({nodes: 3, slowdown: 1}, nowMs - 1000);
 	t.is(schedule.cooldownUntilMs, 0);
@@ -47,15 +50,15 @@ test('delays the next full scan after a long one, but not reported changes', t =
 });
 
 test('yields to a remote burst for seconds, unless a reader waits', t => {
-	const schedule = new ScanSchedule(10_000);
-	schedule.startCooldown(performance.now() - 1000);
+	const schedule = new ScanSchedule(clock, 10_000);
+	schedule.startCooldown(clock.now() - 1000);
 	t.is(schedule.getApplyTimeMs(1, 'awaited'), schedule.cooldownUntilMs);
 	t.true(schedule.getApplyTimeMs(1, 'remote') > schedule.cooldownUntilMs + 2000);
 });
 
 test('combines the versions of a file that another node keeps rewriting', t => {
-	const schedule = new ScanSchedule(10_000);
-	const startMs = performance.now();
-	for (let i = 0; i < 2; i++) schedule.startCooldown(performance.now(), [assumeBytePath('status')]);
+	const schedule = new ScanSchedule(clock, 10_000);
+	const startMs = clock.now();
+	for (let i = 0; i < 2; i++) schedule.startCooldown(clock.now(), [assumeBytePath('status')]);
 	t.true(schedule.getApplyTimeMs(1, 'remote') >= startMs + 2000);
 });
