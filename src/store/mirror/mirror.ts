@@ -8,6 +8,7 @@ import {type StatusReport} from '../../membership/report.ts';
 import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {pathToBytes, type BytePath} from '../../system/util/byte-path.ts';
+import {type Task} from '../../system/util/tasks.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
 import {PendingCommits} from './pending-commits.ts';
 import {type MirrorMetadata} from './record.ts';
@@ -41,6 +42,7 @@ export interface ClusterNode extends StoreNode {
 	readonly current:
 		| (MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined})
 		| undefined;
+	readonly switching: {readonly isDeferred: boolean};
 	scaleInterval(intervalMs: number): number;
 }
 
@@ -95,8 +97,13 @@ export class Mirror {
 	#followed = 0;
 	#isStopped = false;
 	readonly #options: MirrorOptions;
-	/** When the last check ended, by performance.now(); Infinity while one runs. */
+	readonly #checks: Task;
+	/** Whether the last decision of the control loop has verified the current mount. */
+	#isAgreed = false;
+	/** When the last check ended; Infinity while one runs. */
 	#checkEndedMs = -Infinity;
+	/** Follows the first mount once the first check has ended. */
+	#afterCheck: (() => void) | undefined;
 	/** The last arguments of `setBasis`. */
 	#basis: {readonly scanStamp: bigint; readonly syncEpoch: number} | undefined;
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
@@ -122,6 +129,16 @@ export class Mirror {
 		this.#overlay = overlay;
 		this.#node = node;
 		this.#options = options;
+		this.#checks = tasks.run(
+			'check the mirror',
+			{atLeastEveryMs: () => (this.#mayCheck ? node().scaleInterval(CHECK_EVERY_MS) : Infinity)},
+			async () => (this.#mayCheck ? this.#check() : undefined),
+		);
+	}
+
+	/** A node that defers a switch has a fenced mount. */
+	get #mayCheck(): boolean {
+		return this.#isAgreed && !this.#node().switching.isDeferred;
 	}
 
 	/** Returns the state from which the control loop reports the mirror's age and problems. */
@@ -213,27 +230,26 @@ export class Mirror {
 	}
 
 	/**
-	 * Starts following the current generation once it is verified, and starts a check if one is due. Called after each
-	 * tick of the control loop.
+	 * Starts following the current generation once it is verified. Called after each decision of the control loop.
 	 * @param nodes Number of nodes in the cluster.
 	 */
 	tick(agreed: boolean, nodes: number): void {
-		this.#follower.cluster = {nodes, slowdown: this.#node().scaleInterval(1)};
-		const {current, state} = this.#node();
-		if (!agreed || current?.set === undefined || state === undefined) return;
+		const node = this.#node();
+		const {current} = node;
+		this.#follower.cluster = {nodes, slowdown: node.scaleInterval(1)};
+		this.#isAgreed = agreed && current?.set !== undefined && node.state !== undefined;
+		if (!this.#isAgreed || current?.set === undefined) return;
+		// Checks pause without a verified mount, and the interval gets shorter when an idle node is used.
+		if (node.ports.now() >= this.#checkEndedMs + node.scaleInterval(CHECK_EVERY_MS)) this.#checks.wake();
 		const {generation, set} = current;
-		const isDue = performance.now() >= this.#checkEndedMs + this.#node().scaleInterval(CHECK_EVERY_MS);
-		const checked = isDue ? this.#check() : undefined;
 		if (generation === this.#followed) return;
-		// The first basis requires a scan that starts after it, so an earlier scan would have to be repeated.
-		const ready = this.#followed === 0 ? checked : undefined;
-		this.#followed = generation;
 		const follow = (): void => {
-			if (this.#followed === generation && !this.#isStopped)
-				this.#follower.follow(current, formatLineageId(set));
+			if (!this.#isStopped) this.#follower.follow(current, formatLineageId(set));
 		};
-		if (ready === undefined) follow();
-		else void ready.then(follow);
+		// The first basis requires a scan that starts after it, so an earlier scan would have to be repeated.
+		this.#afterCheck = this.#followed === 0 ? follow : undefined;
+		this.#followed = generation;
+		if (this.#afterCheck === undefined) follow();
 	}
 
 	/** Finds out whether the mirror is current, at a cost that does not depend on the tree. Never rejects. */
@@ -251,7 +267,9 @@ export class Mirror {
 		} catch {
 			// The control loop reports a lost mount, and the mirror's age shows any other failure.
 		}
-		this.#checkEndedMs = performance.now();
+		this.#checkEndedMs = this.#node().ports.now();
+		this.#afterCheck?.();
+		this.#afterCheck = undefined;
 	}
 
 	/** Returns the mirror's section of the status report. */
@@ -278,6 +296,8 @@ export class Mirror {
 	/** Stops following and syncs the mirror to disk. */
 	async stop(): Promise<void> {
 		this.#isStopped = true;
+		// A check may hang in the mount.
+		void this.#checks.stop();
 		this.#commits.stop();
 		await this.#follower.stop();
 	}

@@ -5,8 +5,10 @@ import {join} from 'node:path';
 import test from 'ava';
 import {Gate} from '../../../../src/membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
-import {Mirror} from '../../../../src/store/mirror/mirror.ts';
+import {type ClusterNode, Mirror} from '../../../../src/store/mirror/mirror.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
+import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 import {createStoreNode} from '../../../support/store-node.ts';
 
 test('queues new records of any age with their inode numbers, and requests a full scan after a gap', t => {
@@ -25,6 +27,7 @@ test('queues new records of any age with their inode numbers, and requests a ful
 		...createStoreNode(new Gate(), t.log),
 		state: undefined,
 		current: undefined,
+		switching: {isDeferred: false},
 		scaleInterval: ms => ms,
 	}));
 	// The cast: `applyRemoteRecords` reads only these fields of a record.
@@ -53,4 +56,43 @@ test('queues new records of any age with their inode numbers, and requests a ful
 		],
 		'a failed request may have had an effect',
 	);
+});
+
+test('checks the mirror between decisions of the control loop, and only while the mount is verified', async t => {
+	const {directory, tree} = new ScratchMirror(t);
+	const clock = new FakeClock();
+	const set = {filesystemId: 'a', servers: []};
+	// Cast: the mirror needs only the lineage of the server set.
+	const node = {
+		...createStoreNode(new Gate(), t.log, clock),
+		state: {set},
+		current: {path: tree, generation: 1, set},
+		switching: {isDeferred: false},
+		scaleInterval: (ms: number) => ms,
+	} as unknown as ClusterNode;
+	let checks = 0;
+	const options = {
+		directory,
+		limitBytes: 1 << 20,
+		isHealed: () => true,
+		onProblem: t.log,
+		readBasis: async () => Promise.resolve({scanStamp: BigInt(++checks), syncEpoch: 1, isIdle: true}),
+		readJournals: async () => Promise.resolve(),
+	};
+	const overlay = {
+		changed: createDirtyQueueBuffer(),
+		serveMirror: () => undefined,
+		serveMount: () => undefined,
+	};
+	const mirror = new Mirror(options, overlay, () => node);
+	t.teardown(async () => mirror.stop());
+	mirror.tick(true, 3);
+	await clock.advance(25_000);
+	t.is(checks, 3);
+	mirror.tick(false, 3);
+	await clock.advance(60_000);
+	t.is(checks, 3);
+	mirror.tick(true, 3);
+	await clock.advance(0);
+	t.is(checks, 4);
 });
