@@ -7,10 +7,11 @@ import {isRetryable, whenReadable} from '../journal/ports.ts';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
 import {type StoreNode} from '../node.ts';
 import {type HistoryReport} from '../../membership/report.ts';
+import {times} from '../../system/times.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
-import {computeInterval, repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {pollUntil, retry, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {type Clock, pollUntil, retry, withTimeout} from '../../system/util/wait.ts';
 import {estimateCheckpointBytes, writeCheckpoint, removeReplaced} from './checkpoint.ts';
 import {type ClusterClock} from './clock.ts';
 import {
@@ -53,7 +54,7 @@ interface HistoryNode extends StoreNode {
 	readonly self: string;
 	readonly current: {readonly generation: number; backingFor(user: HistoryUser): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
-	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;
+	scaleInterval(intervalMs: number): number;
 }
 
 /** Reads have their own queue, so that a scan does not delay the events for which a withdrawal waits. */
@@ -106,9 +107,13 @@ export const EXACT_WAIT_MS = 8000;
 /** Most writers have flushed within this time, so that their announcements need not be polled. */
 const FIRST_REPLY_WAIT_MS = 250;
 const STARTUP_WAIT_MS = 10_000;
-const TICK_SCHEDULE: RepeatSchedule = {intervalMs: 1000};
+/** How often the summary is read until it exists, and the gate while it delays a check. */
+const POLL_MS = 1000;
+/** A check follows its request by this long, so that one check covers a burst of requests. */
+const CHECK_DELAY_MS = 500;
+const CHECK_PAUSE_MIN_MS = 2000;
 /** Checks take at most a tenth of the time. */
-const CHECK_SCHEDULE: RepeatSchedule = {intervalMs: 2000, maxDutyCycle: 1 / 10, maxIntervalMs: 600_000};
+const computeCheckPause = limitDutyCycle(1 / 10, 600_000);
 const FAILED_CHECK_DELAY_MS = 30_000;
 const SUMMARY_INTERVAL_MS = 300_000;
 const HOUR_MS = 3_600_000;
@@ -170,16 +175,19 @@ export class History {
 	readonly #writer: HistoryWriter;
 	readonly #mark: UnwrittenMark;
 	readonly #scanLock = pLimit(1);
-	readonly #startedAtMs = performance.now();
+	/** Measures durations. Events have `monotonicMs` instead, which the serving threads share. */
+	readonly #timer: Clock;
+	readonly #startedAtMs: number;
 	readonly #openFiles: OpenFileRecorder;
 	/** When the oldest event that may be unwritten was recorded, as `monotonicMs`. */
 	#unwrittenSinceMs: number | undefined;
 	#cancelFlush: (() => void) | undefined;
 	#summary: HistorySummary | undefined;
-	/** When the summary is read next, and when the next check may start, as `monotonicMs`. */
+	/** When the summary is read next, and when the next check may start, by `#timer`. */
 	readonly #dueMs = {summary: 0, check: 0};
 	#needs = {check: false, scan: false};
-	#checkedBytes = 0;
+	/** How much this node has written since its last check. */
+	#uncheckedBytes = 0;
 	/** The `steadySinceMs` of the clock when it was last compared with the history. */
 	#alignedMs: number | undefined;
 	/** The mount through which the summary was read. */
@@ -187,12 +195,14 @@ export class History {
 	/** The volume to which `#dueMs` applies. */
 	#lineageId: string | undefined;
 	#lastProblem: string | undefined;
-	#stopLoop: () => void = () => undefined;
+	#task: Task | undefined;
 	#isStopping = false;
 
 	constructor(options: HistoryOptions) {
 		this.#options = options;
 		this.clock = options.clock;
+		this.#timer = options.node.ports;
+		this.#startedAtMs = this.#timer.now();
 		this.#mark = new UnwrittenMark(options.stateDirectory);
 		this.#writer = new HistoryWriter({
 			node: options.node.self,
@@ -203,8 +213,13 @@ export class History {
 			getLineageId: options.getLineageId,
 			hasSpace: async bytes => this.#hasSpace('history', bytes),
 			onIncomplete: () => this.requestScan(),
+			onWritten: bytes => {
+				this.#uncheckedBytes += bytes;
+				if (this.#uncheckedBytes >= options.limits.limitBytes * CHECK_FRACTION) this.requestCheck();
+			},
 		});
 		this.#openFiles = new OpenFileRecorder({
+			tasks: options.node.tasks,
 			getHandles: options.getHandles,
 			read: async path => this.readFile(path),
 			record: recorded => this.record(recorded),
@@ -237,17 +252,20 @@ export class History {
 			this.#writer.addGap('crash', monotonicMs(), inheritedMs);
 			this.#scheduleFlush(monotonicMs());
 		}
-		void this.#tick().then(() => {
-			if (!this.#isStopping)
-				this.#stopLoop = repeat(node.scaleSchedule(TICK_SCHEDULE), async () => this.#tick());
-		});
+		// The first check is not delayed.
+		this.#dueMs.check = 0;
+		const schedule = {on: [node.gateChanged], atLeastEveryMs: () => this.#getIdleMs()};
+		this.#task = node.tasks.run('check the history', schedule, async () => this.#tick());
+		this.#task.wake();
 	}
 
 	/** Stops the checks and flushes. Call after the overlay has stopped and before the private mount ends. */
 	async stop(): Promise<void> {
-		this.#stopLoop();
+		// A check may take minutes.
+		void this.#task?.stop();
 		this.#isStopping = true;
 		await this.#options.untilDelivered();
+		this.#openFiles.stop();
 		if (this.#openFiles.hasUnrecorded) this.#writer.addGap('crash', monotonicMs());
 		await this.flush();
 		this.#cancelFlush?.();
@@ -281,7 +299,7 @@ export class History {
 	 * @returns False if that fails or takes 2 s. The next run then detects a crash.
 	 */
 	async flush(): Promise<boolean> {
-		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, unrefClock);
+		const isWritten = await withTimeout(this.#tryFlush(), FLUSH_TIMEOUT_MS, () => false, this.#timer);
 		if (!isWritten) await this.#setMark();
 		return isWritten;
 	}
@@ -289,23 +307,27 @@ export class History {
 	/** Like `flush`, but first waits briefly for the content of open files. */
 	async flushForQuery(): Promise<boolean> {
 		await this.#options.untilDelivered();
-		await pollUntil(() => !this.#openFiles.hasUnrecorded, OPEN_FILE_WAIT);
+		await pollUntil(() => !this.#openFiles.hasUnrecorded, {...OPEN_FILE_WAIT, clock: this.#timer});
 		return this.#tryFlush();
 	}
 
 	/** When this run of hekafsd began to record, in cluster time. */
 	get startedMs(): number {
-		return this.clock.now() - (performance.now() - this.#startedAtMs);
+		return this.clock.now() - (this.#timer.now() - this.#startedAtMs);
 	}
 
 	/** Schedules a check of the limits, gaps and purges. */
 	requestCheck(): void {
+		if (this.#needs.check) return;
 		this.#needs.check = true;
+		this.#dueMs.check = Math.max(this.#dueMs.check, this.#timer.now() + CHECK_DELAY_MS);
+		this.#task?.wake();
 	}
 
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
 	requestScan(): void {
-		this.#needs = {check: true, scan: true};
+		this.#needs.scan = true;
+		this.requestCheck();
 	}
 
 	/**
@@ -319,7 +341,8 @@ export class History {
 		const isPruned = (error: unknown): boolean => getErrorCode(error) === 'HEKAFS_BUSY';
 		return whenReadable(
 			() => this.#getFiles('history-reader'),
-			async files => retry(async () => attempt(files), isPruned, {intervalMs: 200, timeoutMs: 5000}),
+			async files =>
+				retry(async () => attempt(files), isPruned, {intervalMs: 200, timeoutMs: 5000, clock: this.#timer}),
 			this.#startedAtMs + STARTUP_WAIT_MS,
 		);
 	}
@@ -358,7 +381,10 @@ export class History {
 			if (!isDone)
 				throw new HekafsError('HEKAFS_BUSY', 'another node is checking the history', {remedy: 'Try again.'});
 		};
-		await retry(rewrite, error => getErrorCode(error) === 'HEKAFS_BUSY' || isRetryable(error), PURGE_RETRY);
+		await retry(rewrite, error => getErrorCode(error) === 'HEKAFS_BUSY' || isRetryable(error), {
+			...PURGE_RETRY,
+			clock: this.#timer,
+		});
 	}
 
 	/** Closes this node's descriptors of the history, so that the bricks free the removed files. Throws as `Backing.call`. */
@@ -448,7 +474,7 @@ export class History {
 		this.#unwrittenSinceMs ??= sinceMs;
 		if (this.#options.listAnnounced === undefined) void this.#setMark();
 		if (this.#cancelFlush !== undefined || this.#isStopping) return;
-		this.#cancelFlush = unrefClock.after(FLUSH_DELAY_MS, () => {
+		this.#cancelFlush = this.#timer.after(FLUSH_DELAY_MS, () => {
 			const mayWait = this.#options.isAnnounced() && this.#writer.pendingBytes < DEFERRED_MAX_BYTES;
 			// After a failure the events stay queued, and the next flush reports the error.
 			const done = mayWait ? this.#writer.assignTimes().catch(() => undefined) : this.#tryFlush();
@@ -527,7 +553,7 @@ export class History {
 		});
 		const isOver = ({untilMs}: AnnouncedPeriod): boolean => untilMs < clock.now();
 		const firstWaitMs = Math.min(waitMs, FIRST_REPLY_WAIT_MS);
-		await withTimeout(Promise.all(flushes), firstWaitMs, () => undefined);
+		await withTimeout(Promise.all(flushes), firstWaitMs, () => undefined, this.#timer);
 		await pollUntil(
 			async () => {
 				if (pending.every(isOver)) return true;
@@ -535,7 +561,7 @@ export class History {
 				pending = pending.filter(a => current.some(b => a.node === b.node && a.fromMs === b.fromMs));
 				return pending.every(isOver);
 			},
-			{intervalMs: 50, timeoutMs: waitMs - firstWaitMs},
+			{intervalMs: 50, timeoutMs: waitMs - firstWaitMs, clock: this.#timer},
 		);
 		return pending;
 	}
@@ -598,7 +624,7 @@ export class History {
 			missed = findUnvisited((await this.#load(view.files, waitMs)).timelines, scanner, startMs);
 		}
 		const unreadable = [...scanner.unreadable].sort();
-		this.#needs.check ||= unreadable.length > 0;
+		if (unreadable.length > 0) this.requestCheck();
 		if (
 			missed.length === 0 &&
 			!unreadable.includes('') &&
@@ -611,13 +637,29 @@ export class History {
 		return unreadable;
 	}
 
-	async #tick(): Promise<void> {
-		const {limits, isServer, node} = this.#options;
-		this.#writer.followLineage();
-		const files = this.#getFiles('history-reader');
+	/** Returns file access for a check; undefined while none may run. */
+	#getCheckFiles(): BackingCalls | undefined {
 		// A scan or a checkpoint would use up the reserve of a nearly full disk.
-		if (files === undefined || !this.isWritable || node.ports.gate.hasNoSpace) return;
-		const startMs = monotonicMs();
+		const mayWrite = this.isWritable && !this.#options.node.ports.gate.hasNoSpace;
+		return mayWrite ? this.#getFiles('history-reader') : undefined;
+	}
+
+	/** Returns the time until `#tick` has work, unless a check is requested or the gate changes before. */
+	#getIdleMs(): number {
+		const {node} = this.#options;
+		if (this.#getCheckFiles() === undefined)
+			return this.#needs.check ? node.scaleInterval(POLL_MS) : times.fallbackMs;
+		const hasWork = this.#needs.check || node.current?.generation !== this.#generation;
+		return Math.max(this.#dueMs.check, hasWork ? 0 : this.#dueMs.summary) - this.#timer.now();
+	}
+
+	async #tick(): Promise<void> {
+		const {isServer, node} = this.#options;
+		const {now} = this.#timer;
+		this.#writer.followLineage();
+		const files = this.#getCheckFiles();
+		if (files === undefined) return;
+		const startMs = now();
 		const lineageId = this.#options.getLineageId();
 		// A recovered history is inexact until it is checked, so the rate limit does not apply.
 		if (lineageId !== this.#lineageId) [this.#lineageId, this.#dueMs.check] = [lineageId, 0];
@@ -629,17 +671,15 @@ export class History {
 				this.#generation = generation;
 				const ageMs = Math.abs(this.clock.now() - this.clock.leadMs - (this.#summary?.checkedMs ?? 0));
 				this.#needs.check ||= isCopy || (isServer() && ageMs > HOUR_MS);
-				this.#dueMs.summary = this.#summary === undefined ? 0 : startMs + SUMMARY_INTERVAL_MS;
+				this.#dueMs.summary =
+					now() + (this.#summary === undefined ? node.scaleInterval(POLL_MS) : SUMMARY_INTERVAL_MS);
 			}
-			this.#needs.check ||=
-				this.#writer.writtenBytes - this.#checkedBytes >= limits.limitBytes * CHECK_FRACTION;
 			if (!this.#needs.check) return;
 			await this.#checkWithLock();
-			this.#dueMs.check = monotonicMs() + computeInterval(CHECK_SCHEDULE, monotonicMs() - startMs);
+			this.#dueMs.check = now() + Math.max(CHECK_PAUSE_MIN_MS, computeCheckPause(now() - startMs));
 		} catch (error) {
 			this.#logProblem('cannot check the history', error);
-			this.#dueMs.check =
-				monotonicMs() + (isRetryable(error) ? CHECK_SCHEDULE.intervalMs : FAILED_CHECK_DELAY_MS);
+			this.#dueMs.check = now() + (isRetryable(error) ? CHECK_PAUSE_MIN_MS : FAILED_CHECK_DELAY_MS);
 		}
 	}
 
@@ -704,7 +744,7 @@ export class History {
 	/** Scans the tree if the history is incomplete, prunes the history if it exceeds a limit, and writes the summary. */
 	async #check(files: HistoryFiles, wantsScan: boolean): Promise<void> {
 		const {clock} = this.#options;
-		this.#checkedBytes = this.#writer.writtenBytes;
+		this.#uncheckedBytes = 0;
 		const {directory, isCopy} = await this.#readSummary(files);
 		if (isCopy) await this.#recordCopy(files);
 		const view = await this.#load(files, 0);

@@ -1,7 +1,7 @@
 /** Records the content of written files that stay open, such as PID files and the swap files of editors. */
 import {toBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {sleep, unrefClock} from '../../system/util/wait.ts';
+import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type RecordedChanges, type InodeId} from './events.ts';
 import {readFileState} from './scan.ts';
 import {measureChange} from './writer.ts';
@@ -16,6 +16,7 @@ export interface WritingHandles {
 
 /** Dependencies of `OpenFileRecorder`. */
 export interface OpenFileOptions {
+	readonly tasks: TaskRunner;
 	readonly getHandles: () => WritingHandles | undefined;
 	/** As `readFileState`. */
 	readonly read: (path: BytePath) => ReturnType<typeof readFileState>;
@@ -39,10 +40,22 @@ export class OpenFileRecorder {
 	readonly #unrecorded = new Map<number, WrittenFile>();
 	/** By handle: when its file may be read again, as `monotonicMs`. */
 	readonly #dueMs = new Map<number, number>();
-	#isRunning = false;
+	readonly #task: Task;
 
 	constructor(options: OpenFileOptions) {
 		this.#options = options;
+		this.#task = options.tasks.run(
+			'record open files',
+			{atLeastEveryMs: () => (this.hasUnrecorded ? WATCH_INTERVAL_MS : Infinity), pauseMs: WATCH_INTERVAL_MS},
+			async () => {
+				for (const [fh, file] of Array.from(this.#unrecorded)) await this.#recordIfIdle(fh, file);
+			},
+		);
+	}
+
+	/** Stops recording. Does not wait for a read, which may hang. */
+	stop(): void {
+		void this.#task.stop();
 	}
 
 	/** Whether a handle has writes that no event describes. */
@@ -59,16 +72,7 @@ export class OpenFileRecorder {
 			this.#unrecorded.delete(change.closes);
 			this.#dueMs.delete(change.closes);
 		}
-		if (this.hasUnrecorded && !this.#isRunning) void this.#run();
-	}
-
-	async #run(): Promise<void> {
-		this.#isRunning = true;
-		while (this.hasUnrecorded) {
-			for (const [fh, file] of Array.from(this.#unrecorded)) await this.#recordIfIdle(fh, file);
-			await sleep(unrefClock, WATCH_INTERVAL_MS);
-		}
-		this.#isRunning = false;
+		if (this.hasUnrecorded) this.#task.wake();
 	}
 
 	async #recordIfIdle(fh: number, file: WrittenFile): Promise<void> {

@@ -58,6 +58,8 @@ export interface HistoryWriterOptions {
 	readonly hasSpace: (bytes: number) => Promise<boolean>;
 	/** Called when the history needs a scan, because it has a gap or lacks a content. */
 	readonly onIncomplete: () => void;
+	/** Called after each batch with its size, as it counts towards the limit. */
+	readonly onWritten: (bytes: number) => void;
 }
 
 interface OpenSegment {
@@ -100,8 +102,6 @@ export class HistoryWriter {
 	/** When events last got their time, and when a `ClockPeriod` was last among them, as `monotonicMs`. */
 	#timedMs = -Infinity;
 	#periodMs = -Infinity;
-	/** The size of everything written so far, as it counts towards the limit. */
-	writtenBytes = 0;
 
 	constructor(options: HistoryWriterOptions) {
 		this.#options = options;
@@ -238,7 +238,7 @@ export class HistoryWriter {
 				if (lineageId !== undefined && lineageId !== this.#lineageId) return;
 				this.#timed = this.#timed.slice(batch.length);
 				for (const {uid, change} of batch) this.#count(uid, -measureChange(change));
-				this.writtenBytes += bytes;
+				this.#options.onWritten(bytes);
 			}
 		});
 	}

@@ -40,6 +40,7 @@ import {STATX} from '../../../../src/system/posix/statx.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {monotonicMs} from '../../../../src/system/util/steady-clock.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
 import {entry, file, listTree} from '../../../support/history-events.ts';
 import {createStoreNode} from '../../../support/store-node.ts';
 
@@ -61,7 +62,7 @@ const createVolume = (t: ExecutionContext) => {
 	return {root, backing, files: bindBackingCalls(backing, () => 30_000), listFiles, measure};
 };
 
-const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume(t)) => {
+const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume(t), clock?: FakeClock) => {
 	const state = {
 		volume,
 		directory: createVolume(t).root,
@@ -78,13 +79,14 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	const generation = 1 as Generation;
 	const gate = new Gate(createGateBuffer(), () => 0);
 	gate.set({state: 'open', generation, epoch: 1, degraded: false, unhealed: false});
+	const node = createStoreNode(gate, text => state.problems.push(text), clock);
 	const history = new History({
 		node: {
 			self: A,
-			...createStoreNode(gate, text => state.problems.push(text)),
+			...node,
 			current: {generation, backingFor: () => state.wrap(state.volume.backing)},
 			switching: {isDeferred: false},
-			scaleSchedule: () => () => ({intervalMs: 20}),
+			scaleInterval: ms => ms,
 		},
 		limits: {days: 30, limitBytes, fileLimitBytes: 16 * MIB},
 		clock: new ClusterClock({
@@ -98,7 +100,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		isAnnounced: () => state.isAnnounced(),
 		isServer: () => true,
 		onPurges: async () => Promise.resolve(),
-		isUp: node => node === A,
+		isUp: uuid => uuid === A,
 		getHandles: () => undefined,
 		getLineageId: () => state.volume.root,
 		readFreeBytes: async () =>
@@ -112,6 +114,8 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	return {
 		state,
 		history,
+		tasks: node.tasks,
+		gateChanged: node.gateChanged,
 		load,
 		write: (name: string, text: string) => writeFileSync(join(state.volume.root, name), text),
 		record: (...changes: HistoryChange[]) => history.record({atMs: monotonicMs(), changes}),
@@ -133,6 +137,7 @@ const createWriter = (
 		getLineageId: () => undefined,
 		hasSpace: async () => Promise.resolve(true),
 		onIncomplete: () => undefined,
+		onWritten: () => undefined,
 		...options,
 	});
 
@@ -218,7 +223,7 @@ test('starts a new segment after a recovery, and replaces the queued events by a
 });
 
 test('reconstructs a time before a recovery from the copied history', async t => {
-	const {state, history, load, write, record, listNow} = setUp(t);
+	const {state, history, gateChanged, load, write, record, listNow} = setUp(t);
 	write('f', 'one');
 	history.start();
 	t.true(await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT));
@@ -233,9 +238,30 @@ test('reconstructs a time before a recovery from the copied history', async t =>
 	const recovered = createVolume(t);
 	cpSync(state.volume.root, recovered.root, {recursive: true, preserveTimestamps: true});
 	state.volume = recovered;
+	gateChanged.emit();
 	t.true(await pollUntil(async () => (await load()).scans.length >= 3, WAIT));
 	t.deepEqual(listTree(await load(), beforeMs), ['f=one']);
 	t.deepEqual(await listNow(), ['f=one', 'g=two']);
+});
+
+test('an idle history does not wake, and a request starts a check', async t => {
+	const clock = new FakeClock();
+	const {history, tasks, load} = setUp(t, undefined, undefined, clock);
+	const getReport = () => [...tasks.tasks].find(({report}) => report.name === 'check the history')!.report;
+	const advance = async (seconds: number): Promise<void> => {
+		for (let i = 0; i < seconds; i++) {
+			await clock.advance(1000);
+			await pollUntil(() => !getReport().isRunning, WAIT);
+		}
+	};
+	history.start();
+	await advance(10);
+	const {runs} = getReport();
+	await advance(200);
+	t.is(getReport().runs, runs);
+	history.requestScan();
+	await advance(1);
+	t.is((await load()).scans.length, 2);
 });
 
 test('stops a scan before the disk reserve', async t => {

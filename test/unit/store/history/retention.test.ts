@@ -92,6 +92,7 @@ const openStore = (t: ExecutionContext) => {
 		getLineageId: () => undefined,
 		hasSpace: async () => Promise.resolve(true),
 		onIncomplete: () => undefined,
+		onWritten: () => undefined,
 	});
 	const write = async (atMs: number, ...changes: HistoryChange[]): Promise<void> => {
 		writer.add({atMs, changes});
