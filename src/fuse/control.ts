@@ -9,7 +9,7 @@ import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
 export type SessionEndReason = Exclude<(typeof END_REASONS)[number], 'running'>;
 
-/** Indexes of the header fields. */
+/** Indexes of the header fields. END is also notified for each request; see `waitForRequest`. */
 const END = 0;
 /**
  * Number of free workers: those that read from the device, wait to become the reader, or run a local request. A worker
@@ -116,6 +116,14 @@ export class ControlBlock {
 	/** Ends the session. Only the first reason is recorded. */
 	end(reason: SessionEndReason): void {
 		Atomics.compareExchange(this.#shared, END, 0, END_REASONS.indexOf(reason));
+		Atomics.notify(this.#shared, END);
+	}
+	/**
+	 * Resolves at the next `countRequest` or `beginRequest`, or at the end of the session. The wait cannot be cancelled,
+	 * and does not keep the process alive.
+	 */
+	async waitForRequest(): Promise<void> {
+		await Atomics.waitAsync(this.#shared, END, 0).value;
 	}
 	/** Why the session ended; undefined while it runs. */
 	get ended(): SessionEndReason | undefined {
@@ -307,6 +315,7 @@ export class ControlBlock {
 		shared[at + NODEID] = nodeid;
 		Atomics.store(shared, at + STATE, ((shared[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
 		this.setDequeuing(slot, false);
+		Atomics.notify(shared, END);
 	}
 
 	/** Set it before taking a request from the queue, so that `followsRelease` cannot miss it. `beginRequest` clears it. */
@@ -400,6 +409,7 @@ export class ControlBlock {
 		this.#shared[at + REQUESTS]!++;
 		this.#shared[at + READ_LOW] = uniqueLow;
 		this.#shared[at + READ_HIGH] = uniqueHigh;
+		Atomics.notify(this.#shared, END);
 	}
 
 	/** Any thread: returns the request that runs in a slot, unless it already has a reply. */

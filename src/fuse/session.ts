@@ -7,7 +7,8 @@ import {AT, AT_FDCWD, cstring} from '../system/posix/libc.ts';
 import * as pooled from '../system/posix/pooled.ts';
 import {STATX_SIZE} from '../system/posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
-import {setCoalescedTimeout} from '../system/util/repeat.ts';
+import {times} from '../system/times.ts';
+import {systemClock} from '../system/util/repeat.ts';
 import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../system/util/wait.ts';
 import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {
@@ -159,6 +160,8 @@ export interface Session extends AsyncDisposable {
 	readonly notifier: Notifier;
 	/** Returns the current load of the workers and queues. */
 	stats(): SessionStats;
+	/** Calls `listener` once, at the next request or the end of the session. Adding it again meanwhile has no effect. */
+	onNextRequest(listener: () => void): void;
 	/** Lists the clients that wait for a lock. See `listLockWaiters`. */
 	lockWaiters(): readonly LockWaiter[];
 	/** Returns the reply counts and durations since the start, by opcode. */
@@ -209,8 +212,9 @@ class FuseSession implements Session {
 	readonly #stats: SharedArrayBuffer;
 	/** Cancels the next tick. */
 	#cancelTick: () => void = () => undefined;
-	#isWatchdogIdle = false;
-	#isWaitingForRequest = false;
+	#watchdogState: 'busy' | 'idle' | 'paused' = 'busy';
+	#isWaitingForQueue = false;
+	readonly #requestListeners = new Set<() => void>();
 	readonly #onExit: () => void;
 	#resolveClosed!: (reason: SessionEndReason) => void;
 	#failure: unknown;
@@ -339,6 +343,17 @@ class FuseSession implements Session {
 		};
 	}
 
+	onNextRequest(listener: () => void): void {
+		const listeners = this.#requestListeners;
+		if (listeners.size === 0)
+			void this.#control.waitForRequest().then(() => {
+				const due = [...listeners];
+				listeners.clear();
+				for (const each of due) each();
+			});
+		listeners.add(listener);
+	}
+
 	lockWaiters(): readonly LockWaiter[] {
 		return listLockWaiters(this.#parked);
 	}
@@ -355,7 +370,7 @@ class FuseSession implements Session {
 		const isBusy = (): boolean => this.#control.busy > 0;
 		// Check twice: a worker may have dequeued the last request in between.
 		const isDone = (): boolean => !isBusy() && this.#queue.count === 0 && !isBusy();
-		for (const end = performance.now() + timeoutMs; !isDone() && performance.now() < end;) {
+		for (const end = realClock.now() + timeoutMs; !isDone() && realClock.now() < end;) {
 			// Generate a request to wake a worker that is blocked in read(2).
 			wakeupCall ??= pooled
 				.statx(AT_FDCWD, mountpoint, AT.STATX_FORCE_SYNC, Buffer.alloc(STATX_SIZE))
@@ -402,19 +417,34 @@ class FuseSession implements Session {
 			return;
 		}
 		const delayMs = this.#watchdog.tick();
-		this.#cancelTick = setCoalescedTimeout(delayMs, () => this.#tick());
-		this.#isWatchdogIdle = delayMs > TICK_MS;
-		if (!this.#isWatchdogIdle || this.#isWaitingForRequest) return;
-		this.#isWaitingForRequest = true;
+		this.#scheduleTick(delayMs > TICK_MS ? 'idle' : 'busy', delayMs);
+		if (this.#watchdogState === 'busy') return;
+		// Listen before the check. A worker records its request before it notifies, so one of the two finds it.
+		this.onNextRequest(this.#resumeWatchdog);
+		if (this.#watchdog.mayPause && this.#control.ended === undefined)
+			this.#scheduleTick('paused', times.fallbackMs);
+		if (this.#isWaitingForQueue) return;
+		this.#isWaitingForQueue = true;
 		void this.#queue.waitUntilNonEmpty().then(() => this.#wake());
 	}
 
+	#scheduleTick(state: 'busy' | 'idle' | 'paused', delayMs: number): void {
+		this.#watchdogState = state;
+		this.#cancelTick();
+		this.#cancelTick = systemClock.afterCoalesced(delayMs, () => this.#tick());
+	}
+
+	/** Most requests end at once, so the next tick is left to a wake-up that other timers share. */
+	readonly #resumeWatchdog = (): void => {
+		if (this.#watchdogState !== 'paused' || this.#cleanup !== undefined) return;
+		const {idleTickMs} = this.#watchdog;
+		this.#scheduleTick('idle', idleTickMs - (systemClock.now() % idleTickMs));
+	};
+
 	/** Ticks immediately, because a request was queued while the watchdog was idle. */
 	#wake(): void {
-		this.#isWaitingForRequest = false;
-		if (!this.#isWatchdogIdle || this.#control.ended !== undefined) return;
-		this.#cancelTick();
-		this.#tick();
+		this.#isWaitingForQueue = false;
+		if (this.#watchdogState !== 'busy' && this.#control.ended === undefined) this.#tick();
 	}
 
 	#fail(cause: unknown): void {

@@ -1,6 +1,6 @@
 /**
  * Supervises the workers from the main thread: times out overdue requests, handles deferred interrupts, and sizes the
- * pool. Ticks every 25 ms, or once a second while there are no requests.
+ * pool. Ticks every 25 ms while requests are in flight, and within a second of any other request.
  */
 import {cpus} from 'node:os';
 import {Errno} from '../system/posix/errno.ts';
@@ -100,7 +100,7 @@ export class Watchdog {
 	#dequeueCount = 0;
 	#tickedAtMs = 0;
 	/** At most the shortest deadline, which bounds how late a request that begins right after a tick is timed out. */
-	readonly #idleTickMs: number;
+	readonly idleTickMs: number;
 	#lastBacklogMs = 0;
 	/** The number of requests that were failed with ETIMEDOUT. */
 	overdueAnswered = 0;
@@ -111,7 +111,7 @@ export class Watchdog {
 		this.#options = options;
 		this.#growthPolicy = new GrowthPolicy(options.idleShare ?? createIdleSampler());
 		const limits = Array.from({length: OPCODE_LIMIT}, (_, opcode) => options.control.deadlineMs(opcode));
-		this.#idleTickMs = Math.max(TICK_MS + 1, Math.min(IDLE_TICK_MS, ...limits.filter(ms => ms > 0)));
+		this.idleTickMs = Math.max(TICK_MS + 1, Math.min(IDLE_TICK_MS, ...limits.filter(ms => ms > 0)));
 	}
 
 	/** Runs one round of checks, and returns the delay until the next one, in milliseconds. */
@@ -143,9 +143,21 @@ export class Watchdog {
 			handleInterrupt(this.#options, uniqueLow, uniqueHigh, ageMs),
 		);
 		this.#resizePool(nowMs, previousTickMs);
-		const isIdle =
-			this.#dequeueCount === previousCount && queue.count + parked.count + control.totals().inFlight === 0;
-		return isIdle ? this.#idleTickMs : TICK_MS;
+		return this.#dequeueCount === previousCount && !this.#hasRequests ? this.idleTickMs : TICK_MS;
+	}
+
+	/** Whether no tick is needed until the next request. */
+	get mayPause(): boolean {
+		return this.#mayShrink && !this.#hasRequests;
+	}
+
+	get #hasRequests(): boolean {
+		const {control, queue, parked} = this.#options;
+		return queue.count + parked.count + control.totals().inFlight > 0;
+	}
+
+	get #mayShrink(): boolean {
+		return ((this.#tickedAtMs - this.#lastBacklogMs) | 0) > SHRINK_DELAY_MS;
 	}
 
 	#timeOut(opcode: number, uniqueLow: number, uniqueHigh: number): void {
@@ -179,6 +191,6 @@ export class Watchdog {
 			const more = stalled ? Math.min(queue.count, live, maxWorkers - live) : Math.min(1, wanted - live);
 			if (more > 0) this.#options.grow(more);
 		}
-		control.mayRetire = oldestReadAtMs === undefined && ((nowMs - this.#lastBacklogMs) | 0) > SHRINK_DELAY_MS;
+		control.mayRetire = oldestReadAtMs === undefined && this.#mayShrink;
 	}
 }

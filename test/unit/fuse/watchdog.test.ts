@@ -7,6 +7,7 @@ import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {Watchdog} from '../../../src/fuse/watchdog.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
+import {withTimeout} from '../../../src/system/util/wait.ts';
 
 const SLOTS = 4;
 
@@ -42,6 +43,9 @@ const setUp = (workers = 3, idle = 0) => {
 			nowMs = atMs;
 			return realWatchdog.tick();
 		},
+		get mayPause(): boolean {
+			return realWatchdog.mayPause;
+		},
 		get overdueAnswered(): number {
 			return realWatchdog.overdueAnswered;
 		},
@@ -68,6 +72,36 @@ test('fails an overdue request with ETIMEDOUT once, and stops its worker from re
 	t.true(control.finishRequest(3), 'the worker may reply to the next request');
 	t.is(watchdog.overdueAnswered, 1);
 	t.deepEqual(timedOut, [OPCODE.READ]);
+});
+
+test('may pause only without requests, and after surplus workers were allowed to exit', t => {
+	const {control, queue, watchdog, push} = setUp();
+	control.prepareSlot(0);
+	watchdog.tick(10_000);
+	t.true(watchdog.mayPause);
+	control.beginRequest(0, 11, 0, OPCODE.READ, 10_000);
+	t.false(watchdog.mayPause);
+	control.finishRequest(0);
+	push(12);
+	for (const atMs of [10_025, 10_050]) watchdog.tick(atMs);
+	queue.pop(Buffer.alloc(64));
+	watchdog.tick(11_000);
+	t.false(watchdog.mayPause);
+	watchdog.tick(16_000);
+	t.true(watchdog.mayPause);
+});
+
+test('each request and the end of the session wake a paused watchdog', async t => {
+	const {control} = setUp();
+	for (const act of [
+		() => control.countRequest(0, 11, 0),
+		() => control.beginRequest(0, 11, 0, OPCODE.READ, 0),
+		() => control.end('aborted'),
+	]) {
+		const isWoken = control.waitForRequest().then(() => true);
+		act();
+		t.true(await withTimeout(isWoken, 30_000, () => false));
+	}
 });
 
 test('a request without a deadline is never overdue', t => {
