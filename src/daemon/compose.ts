@@ -125,6 +125,7 @@ export class Components {
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),
 		}));
 		this.inotifyReplay = new InotifyReplay({
+			tasks: node.tasks,
 			overlay: getOverlay,
 			pollJournals: async () => store.journal.pollFast(),
 			files: () => store.journal.files,

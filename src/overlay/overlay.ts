@@ -492,6 +492,10 @@ class MountedOverlay implements Overlay {
 		return listLocks(this.#state, this.#session.lockWaiters(), nodeid => this.getPath(nodeid));
 	}
 
+	onNextRequest(listener: () => void): void {
+		this.#session.onNextRequest(listener);
+	}
+
 	get idleForMs(): number {
 		const {requests, inFlight, parked} = this.#session.stats();
 		const nowMs = performance.now();

@@ -13,7 +13,9 @@ import {
 	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {computeInterval, repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {times} from '../../system/times.ts';
+import {type CoalescingClock} from '../../system/util/repeat.ts';
+import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type ReplayEvent, recordToEvents, getEventPaths, coalesceEvents} from './events.ts';
 import {FeedbackLoopFilter} from './loop-filter.ts';
 import {applyMove, RenamedDirectories} from './renamed-directories.ts';
@@ -78,16 +80,14 @@ export const inferMissedEvents = async (
 	return [...gone.map(([name, watched]) => createVanishEvent(joinPath(directory, name), watched)), ...events];
 };
 
-/**
- * How often other nodes' journals are polled while there are watchers. A storm of changes takes at most a quarter of
- * the time.
- */
-const WATCHED_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 4, maxIntervalMs: 1000};
-const UNWATCHED_SCHEDULE: RepeatSchedule = {...WATCHED_SCHEDULE, intervalMs: 1000};
+/** How often other nodes' journals are polled while there are watchers. */
+const WATCHED_INTERVAL_MS = 100;
+/** How often a node that is in use checks for its first watcher. */
+const UNWATCHED_INTERVAL_MS = 1000;
 /** How often /proc is scanned for watchers. A scan is expensive, since it visits every open file on the machine. */
-const SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 750, maxDutyCycle: 1 / 100, maxIntervalMs: 10_000};
+const SCAN_SCHEDULE = {minPauseMs: 750, computePause: limitDutyCycle(1 / 100, 10_000)};
 /** The scan schedule while pending events may concern a watcher that was added since the last scan. */
-const FAST_SCAN_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+const FAST_SCAN_SCHEDULE = {minPauseMs: 100, computePause: limitDutyCycle(1 / 20, 5000)};
 /**
  * For this long after a request, a client may add a watch without the overlay seeing another. The root needs no lookup,
  * and its attributes are cached for 0.8 s.
@@ -131,6 +131,8 @@ export interface ReplayOverlay {
 	 * read.
 	 */
 	readonly idleForMs: number;
+	/** See `Session.onNextRequest`. */
+	onNextRequest(listener: () => void): void;
 	/**
 	 * Treats this process's mutations as replays, which raise events but change nothing.
 	 * @returns A function to call when the process has exited.
@@ -139,6 +141,7 @@ export interface ReplayOverlay {
 }
 
 export interface InotifyReplayOptions {
+	readonly tasks: TaskRunner;
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => ReplayOverlay | undefined;
 	/**
@@ -159,6 +162,7 @@ interface PendingEvent {
 /** Finds the local watchers, and replays the remote changes that concern them. */
 export class InotifyReplay {
 	readonly #options: InotifyReplayOptions;
+	readonly #clock: CoalescingClock;
 	readonly #loopFilter: FeedbackLoopFilter;
 	readonly #renamed = new RenamedDirectories();
 	/** Remote records that the next tick converts into events. */
@@ -183,46 +187,81 @@ export class InotifyReplay {
 	#startDueMs = -Infinity;
 	/** Whether the previous batch failed and is being retried, which happens only once. */
 	#isRetry = false;
-	#stopLoop: (() => void) | undefined;
+	#task: Task | undefined;
+	/** Whether the task waits for a request or a record. */
+	#isAsleep = false;
+	#cancelWake = (): void => undefined;
 
 	constructor(options: InotifyReplayOptions) {
 		this.#options = options;
+		this.#clock = options.tasks.clock;
 		this.#loopFilter = new FeedbackLoopFilter(options.files, path => this.isWatchedAt(path));
 	}
 
 	/**
-	 * Starts the background loop.
+	 * Starts the background task.
 	 * @param missingSinceMs After a handover, the time when event delivery stopped, in ms since the Unix epoch.
 	 * @param previousExited Resolves when the previous daemon's replay process has exited. The overlay accepts only one
 	 *   at a time.
 	 */
 	start(missingSinceMs?: number, previousExited?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
-		this.#stopLoop = repeat(
-			() =>
-				this.isWatched || this.#pending.length + this.#received.length > 0
-					? WATCHED_SCHEDULE
-					: UNWATCHED_SCHEDULE,
-			async () => {
-				await previousExited;
-				await this.#tick();
-			},
-		);
+		// A storm of changes takes at most a quarter of the time.
+		const schedule = {atLeastEveryMs: () => this.#intervalMs, pauseMs: limitDutyCycle(1 / 4, 1000)};
+		this.#task = this.#options.tasks.run('replay inotify events', schedule, async () => {
+			this.#isAsleep = false;
+			await previousExited;
+			const overlay = this.#options.overlay();
+			if (overlay === undefined) return;
+			await this.#tick(overlay);
+			this.#sleepIfIdle(overlay);
+		});
 	}
 
-	/** Stops the loop and the replay process. Call this before unmounting, since that process may have files open. */
+	get #isBusy(): boolean {
+		return this.isWatched || this.#pending.length + this.#received.length > 0;
+	}
+
+	get #intervalMs(): number {
+		if (this.#isAsleep) return times.fallbackMs;
+		return this.#isBusy ? WATCHED_INTERVAL_MS : UNWATCHED_INTERVAL_MS;
+	}
+
+	/** Lets the task sleep if it has no work. A watch cannot appear without a request. */
+	#sleepIfIdle(overlay: ReplayOverlay): void {
+		const hasTimedWork =
+			this.#process !== undefined || this.#unclosed.size > 0 || this.#missingSinceMs !== undefined;
+		if (this.#isBusy || hasTimedWork || this.#mayHaveNewWatches) return;
+		// Listen before sampling, so that one of the two notices each request.
+		overlay.onNextRequest(this.#wakeSoon);
+		this.#lastUsedMs = this.#clock.now() - overlay.idleForMs;
+		this.#isAsleep = !this.#mayHaveNewWatches;
+	}
+
+	/** A scan right after a request would precede the watch, so the run is left to a wake-up that other timers share. */
+	readonly #wakeSoon = (): void => {
+		if (!this.#isAsleep || this.#task === undefined) return;
+		this.#isAsleep = false;
+		const delayMs = UNWATCHED_INTERVAL_MS - (this.#clock.now() % UNWATCHED_INTERVAL_MS);
+		this.#cancelWake = this.#clock.afterCoalesced(delayMs, this.#task.wake);
+	};
+
+	/** Stops the task and the replay process. Call this before unmounting, since that process may have files open. */
 	async stop(): Promise<void> {
-		this.#stopLoop?.();
-		this.#stopLoop = undefined;
+		// A run may hang in the mount.
+		void this.#task?.stop();
+		this.#task = undefined;
+		this.#cancelWake();
 		await this.#process?.stop();
 		this.#process = undefined;
 	}
 
 	/** Queues the events for changes made on other nodes. */
 	addRemoteRecords(records: readonly JournalRecord[]): void {
-		if (this.#stopLoop === undefined) return;
-		const sinceMs = performance.now();
+		if (this.#task === undefined) return;
+		const sinceMs = this.#clock.now();
 		for (const record of records) this.#received.push({record, sinceMs});
+		if (records.length > 0) this.#wakeSoon();
 	}
 
 	async #queueReceived(): Promise<void> {
@@ -249,7 +288,7 @@ export class InotifyReplay {
 		const overlay = this.#options.overlay();
 		const renames = records.filter(record => this.#renamed.track(record));
 		if (renames.length > 0 && overlay !== undefined) this.#locateWatches(overlay);
-		void this.#loopFilter.recordLocalWrites(records, performance.now());
+		void this.#loopFilter.recordLocalWrites(records, this.#clock.now());
 	}
 
 	/**
@@ -260,12 +299,10 @@ export class InotifyReplay {
 		if (this.isWatched) this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
 	}
 
-	async #tick(): Promise<void> {
-		const overlay = this.#options.overlay();
-		if (overlay === undefined) return;
+	async #tick(overlay: ReplayOverlay): Promise<void> {
 		const isFollowing = this.isWatched && (await this.#options.pollJournals());
 		await this.#queueReceived();
-		const nowMs = performance.now();
+		const nowMs = this.#clock.now();
 		this.#lastUsedMs = nowMs - overlay.idleForMs;
 		if (this.#isScanDue(nowMs)) await this.#scanWatches(overlay);
 		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
@@ -288,17 +325,18 @@ export class InotifyReplay {
 	#isScanDue(nowMs: number): boolean {
 		if (!this.isWatched && this.#process === undefined && !this.#mayHaveNewWatches) return false;
 		const schedule = this.#pending.length > 0 && this.#mayHaveNewWatches ? FAST_SCAN_SCHEDULE : SCAN_SCHEDULE;
-		return nowMs >= this.#lastScanMs + this.#scanDurationMs + computeInterval(schedule, this.#scanDurationMs);
+		const pauseMs = Math.max(schedule.minPauseMs, schedule.computePause(this.#scanDurationMs));
+		return nowMs >= this.#lastScanMs + this.#scanDurationMs + pauseMs;
 	}
 
 	async #scanWatches(overlay: ReplayOverlay): Promise<void> {
-		this.#lastScanMs = performance.now();
+		this.#lastScanMs = this.#clock.now();
 		const {device, mountpoint} = overlay;
 		// Events are replayed on this mount only, so watchers of another mount of the same files get none.
 		const mountId = findMount(mountpoint)?.id ?? -1;
 		this.#watches = await scanWatches({device, mountId});
 		this.#locateWatches(overlay);
-		const nowMs = performance.now();
+		const nowMs = this.#clock.now();
 		this.#scanDurationMs = nowMs - this.#lastScanMs;
 		if (this.isWatched) {
 			this.#watchedUntilMs = nowMs;
@@ -322,14 +360,14 @@ export class InotifyReplay {
 
 	/** Returns the replay process, starting it if necessary; undefined after `stop` or during the restart delay. */
 	#ensureProcess(overlay: ReplayOverlay): ReplayProcess | undefined {
-		if (this.#stopLoop === undefined) return undefined;
+		if (this.#task === undefined) return undefined;
 		const ended = this.#process?.exitReason;
 		if (ended !== undefined) {
 			this.#options.log(`inotify events for remote changes are delayed: replay process: ${ended}`);
 			this.#process = undefined;
-			this.#startDueMs = performance.now() + RESTART_DELAY_MS;
+			this.#startDueMs = this.#clock.now() + RESTART_DELAY_MS;
 		}
-		if (performance.now() >= this.#startDueMs)
+		if (this.#clock.now() >= this.#startDueMs)
 			this.#process ??= new ReplayProcess(overlay.mountpoint, pid => overlay.registerReplayProcess(pid));
 		return this.#process;
 	}
@@ -339,7 +377,7 @@ export class InotifyReplay {
 		const files = this.#options.files();
 		if (files === undefined) return;
 		const paths = [...this.#paths.keys()];
-		const sinceMs = performance.now();
+		const sinceMs = this.#clock.now();
 		// Queue nothing until all directories are listed; after a retryable error the next tick starts over.
 		let inferred: readonly ReplayEvent[] = [];
 		for (const directory of new Set([...paths, ...paths.filter(path => path !== '').map(getParentPath)])) {
@@ -434,7 +472,7 @@ export class InotifyReplay {
 		if (!shouldRetry) return;
 		// Duplicate events are better than lost ones.
 		this.#loopFilter.markUndelivered(events);
-		const sinceMs = performance.now();
+		const sinceMs = this.#clock.now();
 		this.#pending.unshift(...events.map(event => ({event, sinceMs})));
 	}
 }

@@ -7,6 +7,10 @@ import {type ReplayBatch} from '../../../../src/overlay/inotify/replay-process.t
 import {InotifyReplay} from '../../../../src/overlay/inotify/replay.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
 import {setSandboxSpawner} from '../../../../src/system/subprocess/sandbox.ts';
+import {systemClock} from '../../../../src/system/util/repeat.ts';
+import {TaskRunner} from '../../../../src/system/util/tasks.ts';
+import {pollUntil} from '../../../../src/system/util/wait.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
 import {MemoryJournal, makeJournalRecord} from '../../../support/memory-journal.ts';
 
 const TICKS = 4;
@@ -16,6 +20,7 @@ test('reads no journals and starts no process without watchers', async t => {
 	let finish = (): void => undefined;
 	const finished = new Promise<void>(resolve => (finish = resolve));
 	const replay = new InotifyReplay({
+		tasks: new TaskRunner(systemClock, text => t.fail(text)),
 		overlay: () => ({
 			mountpoint: '/nowhere',
 			// Matches no mount.
@@ -23,6 +28,7 @@ test('reads no journals and starts no process without watchers', async t => {
 			getPath: () => null,
 			getBackingFile: () => ({ino: '', isDirectory: true}),
 			listKnownNames: () => [],
+			onNextRequest: () => undefined,
 			registerReplayProcess: () => {
 				counts.admit++;
 				return () => undefined;
@@ -50,6 +56,49 @@ test('reads no journals and starts no process without watchers', async t => {
 	await finished;
 	await replay.stop();
 	t.deepEqual({...counts, ticks: 0}, {ticks: 0, listen: 0, files: 0, admit: 0});
+});
+
+test('sleeps while the mount is unused, and looks for watchers within a second of a request', async t => {
+	const clock = new FakeClock();
+	const tasks = new TaskRunner(clock, text => t.fail(text));
+	let usedAtMs = clock.now();
+	let onRequest = (): void => undefined;
+	const replay = new InotifyReplay({
+		tasks,
+		overlay: () => ({
+			mountpoint: '/nowhere',
+			device: 0xfffff,
+			getPath: () => null,
+			getBackingFile: () => ({ino: '', isDirectory: true}),
+			listKnownNames: () => [],
+			onNextRequest: listener => (onRequest = listener),
+			registerReplayProcess: () => t.fail(),
+			idleForMs: clock.now() - usedAtMs,
+		}),
+		pollJournals: () => t.fail(),
+		files: () => undefined,
+		log: text => t.fail(text),
+	});
+	replay.start();
+	t.teardown(async () => replay.stop());
+	const [task] = tasks.tasks;
+	const countRuns = async (seconds: number): Promise<number> => {
+		const {runs} = task!.report;
+		for (let i = 0; i < seconds; i++) {
+			await clock.advance(1000);
+			await pollUntil(() => !task!.report.isRunning, {intervalMs: 1, timeoutMs: 30_000});
+		}
+		return task!.report.runs - runs;
+	};
+	await countRuns(5);
+	t.is(await countRuns(10), 0);
+	usedAtMs = clock.now();
+	onRequest();
+	t.is(await countRuns(1), 1);
+	await countRuns(5);
+	t.is(await countRuns(10), 0);
+	replay.addRemoteRecords([makeJournalRecord(1)]);
+	t.is(await countRuns(1), 1);
 });
 
 test('delivers missed events once despite a transient and a permanent listing error', async t => {
@@ -97,6 +146,7 @@ test('delivers missed events once despite a transient and a permanent listing er
 	let finish = (): void => undefined;
 	const finished = new Promise<void>(resolve => (finish = resolve));
 	const replay = new InotifyReplay({
+		tasks: new TaskRunner(systemClock, text => t.fail(text)),
 		overlay: () => ({
 			mountpoint: root,
 			device: statSync(root).dev,
@@ -107,6 +157,7 @@ test('delivers missed events once despite a transient and a permanent listing er
 			},
 			getBackingFile: () => ({ino: '', isDirectory: true}),
 			listKnownNames: () => [],
+			onNextRequest: () => undefined,
 			registerReplayProcess: () => () => undefined,
 			idleForMs: Infinity,
 		}),
