@@ -145,6 +145,7 @@ export class Components {
 		const {node, loop, store, repair, cluster} = this;
 		const isCluster = settings.backend.kind === 'gluster';
 		this.#overlay = await mountOverlay({
+			tasks: node.tasks,
 			handover,
 			mountpoint: settings.mountpoint,
 			gateBuffer: node.ports.gate.buffer,

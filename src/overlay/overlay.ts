@@ -16,7 +16,8 @@ import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
 import {type CallFailure} from '../membership/reasons.ts';
 import {Errno} from '../system/posix/errno.ts';
-import {pollUntil} from '../system/util/wait.ts';
+import {type TaskRunner} from '../system/util/tasks.ts';
+import {type Clock, pollUntil} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
@@ -43,6 +44,7 @@ import {type HoldingOverlay} from '../store/lease/quiesce.ts';
 
 /** Options of `mountOverlay`. */
 export interface OverlayOptions {
+	readonly tasks: TaskRunner;
 	/** State of the previous hekafsd, whose mount is taken over. Omit to create a new mount. */
 	readonly handover?: OverlayHandover | undefined;
 	readonly mountpoint: string;
@@ -267,6 +269,7 @@ const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 		message.kind === 'disconnected');
 
 interface OverlayParts {
+	readonly clock: Clock;
 	readonly mountpoint: string;
 	readonly session: Session;
 	readonly pin: Promise<VirtualPin>;
@@ -305,7 +308,8 @@ class MountedOverlay implements Overlay {
 	#mirrorSerial = 0;
 	/** Request count at the last idle check, and when it last increased. */
 	#requests = 0;
-	#usedAtMs = performance.now();
+	readonly #clock: Clock;
+	#usedAtMs: number;
 	readonly #spareThread: SpareRootThread;
 	readonly #invalidator: AttributeInvalidator;
 
@@ -328,6 +332,8 @@ class MountedOverlay implements Overlay {
 		this.leases = parts.tables.leases;
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
+		this.#clock = parts.clock;
+		this.#usedAtMs = parts.clock.now();
 		this.#deadlineMs = parts.deadlineMs;
 		this.#holdMaxMs = parts.holdMaxMs;
 		this.#countDelivered = parts.countDelivered;
@@ -498,7 +504,7 @@ class MountedOverlay implements Overlay {
 
 	get idleForMs(): number {
 		const {requests, inFlight, parked} = this.#session.stats();
-		const nowMs = performance.now();
+		const nowMs = this.#clock.now();
 		if (requests !== this.#requests || inFlight + parked > 0) this.#usedAtMs = nowMs;
 		this.#requests = requests;
 		return nowMs - this.#usedAtMs;
@@ -611,10 +617,11 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		...(onProblem !== undefined && {onProblem}),
 	});
 	dispatcher?.setNotifier(session.notifier);
-	const pin = VirtualPin.take(mountpoint, session.connection);
+	const pin = VirtualPin.take(mountpoint, session.connection, options.tasks);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (handover === undefined) await pin;
 	return new MountedOverlay({
+		clock: options.tasks.clock,
 		mountpoint,
 		session,
 		pin,

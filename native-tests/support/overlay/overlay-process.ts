@@ -14,6 +14,8 @@ import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type Deadlines} from '../../../src/overlay/deadlines.ts';
 import {mountOverlay} from '../../../src/overlay/overlay.ts';
+import {systemClock} from '../../../src/system/util/repeat.ts';
+import {TaskRunner} from '../../../src/system/util/tasks.ts';
 
 interface Command {
 	readonly do: string;
@@ -40,6 +42,7 @@ let generation = 1;
 let repeater: ReplayProcess | undefined;
 
 const overlay = await mountOverlay({
+	tasks: new TaskRunner(systemClock, text => process.stderr.write(`${text}\n`)),
 	mountpoint,
 	gateBuffer: gate.buffer,
 	writeWaitMs: Number(writeWaitMs),

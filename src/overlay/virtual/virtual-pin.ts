@@ -7,21 +7,21 @@ import {findConnectionNumber} from '../../fuse/device.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
+import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
-/** How often to check that the overlay is still mounted. */
-const MOUNT_CHECK: RepeatSchedule = {intervalMs: 3000};
+/** How often to check that the overlay is still mounted. The kernel sends no request for a lazy unmount. */
+const MOUNT_CHECK_MS = 3000;
 
 /** Holds the descriptor until `release` is called or the overlay is unmounted. */
 export class VirtualPin {
 	#fd: number;
-	readonly #stopChecking: () => void;
+	readonly #mountCheck: Task;
 
-	private constructor(fd: number, mountpoint: string, connection: number) {
+	private constructor(fd: number, mountpoint: string, connection: number, tasks: TaskRunner) {
 		this.#fd = fd;
 		// Otherwise the descriptor would keep an unreachable session alive after `umount -l`.
-		this.#stopChecking = repeat(MOUNT_CHECK, () => {
+		this.#mountCheck = tasks.run('detect a lazy unmount', {atLeastEveryMs: MOUNT_CHECK_MS}, () => {
 			if (findConnectionNumber(mountpoint) !== connection) this.release();
 		});
 	}
@@ -31,19 +31,19 @@ export class VirtualPin {
 	 * @param mountpoint Resolved path, as in mountinfo.
 	 * @param connection The session's FUSE connection number.
 	 */
-	static async take(mountpoint: string, connection: number): Promise<VirtualPin> {
+	static async take(mountpoint: string, connection: number, tasks: TaskRunner): Promise<VirtualPin> {
 		const fd = await pooled.openat(
 			AT_FDCWD,
 			cstring(join(mountpoint, VIRTUAL_DIRECTORY_NAME)),
 			O.PATH | O.CLOEXEC,
 			0,
 		);
-		return new VirtualPin(fd, mountpoint, connection);
+		return new VirtualPin(fd, mountpoint, connection, tasks);
 	}
 
 	/** Call before unmounting, because the descriptor keeps the mount busy. */
 	release(): void {
-		this.#stopChecking();
+		void this.#mountCheck.stop();
 		if (this.#fd >= 0) close(this.#fd);
 		this.#fd = -1;
 	}
