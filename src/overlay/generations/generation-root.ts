@@ -7,7 +7,7 @@ import {Worker} from 'node:worker_threads';
 import {HekafsError} from '../../system/errors.ts';
 import {errnoName} from '../../system/posix/errno.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
-import {unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {realClock, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	REQUEST_COUNTERS,
@@ -155,9 +155,9 @@ export class GenerationRoot {
 			const onMessage = (message: RootMessage): void => {
 				if (message.kind === kind) done(message as Extract<RootMessage, {readonly kind: K}>);
 			};
-			const timer = setTimeout(() => done(undefined), timeoutMs).unref();
+			const cancelTimer = unrefClock.after(timeoutMs, () => done(undefined));
 			const done = (message: Extract<RootMessage, {readonly kind: K}> | undefined): void => {
-				clearTimeout(timer);
+				cancelTimer();
 				this.#worker.off('message', onMessage);
 				resolve(message);
 			};
@@ -186,21 +186,21 @@ export class GenerationRoot {
 }
 
 const waitForOpenResult = async (worker: Worker, path: string, timeoutMs: number): Promise<RootMessage> => {
-	let timer: NodeJS.Timeout | undefined;
+	let cancelTimer = (): void => undefined;
 	try {
 		return await new Promise<RootMessage>((resolve, reject) => {
 			worker.on('message', (message: RootMessage) => {
 				if (message.kind !== 'ready') resolve(message);
 			});
 			worker.once('error', reject);
-			timer = setTimeout(() => {
+			cancelTimer = realClock.after(timeoutMs, () => {
 				// A thread that hangs in open(2) cannot be terminated.
 				worker.unref();
 				reject(new HekafsError('HEKAFS_TIMEOUT', `opening ${path} timed out after ${timeoutMs} ms`));
-			}, timeoutMs);
+			});
 		});
 	} finally {
-		clearTimeout(timer);
+		cancelTimer();
 	}
 };
 
@@ -213,7 +213,7 @@ export class SpareRootThread {
 	readonly #idleTimeoutMs: number;
 	#thread: RootThread | undefined;
 	#isExpected = false;
-	#idleTimer: NodeJS.Timeout | undefined;
+	#cancelIdleTimer = (): void => undefined;
 
 	constructor(state: OverlayBuffers, idleTimeoutMs = IDLE_TIMEOUT_MS) {
 		this.#state = state;
@@ -247,7 +247,7 @@ export class SpareRootThread {
 
 	/** Stops the spare thread, if any. */
 	drop(): void {
-		clearTimeout(this.#idleTimer);
+		this.#cancelIdleTimer();
 		this.#thread?.end();
 		this.#thread = undefined;
 	}
@@ -258,7 +258,7 @@ export class SpareRootThread {
 	}
 
 	#resetIdleTimer(): void {
-		clearTimeout(this.#idleTimer);
-		if (!this.#isExpected) this.#idleTimer = setTimeout(() => this.drop(), this.#idleTimeoutMs).unref();
+		this.#cancelIdleTimer();
+		if (!this.#isExpected) this.#cancelIdleTimer = unrefClock.after(this.#idleTimeoutMs, () => this.drop());
 	}
 }

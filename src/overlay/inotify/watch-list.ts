@@ -3,6 +3,7 @@ import {readdirSync, readFileSync} from 'node:fs';
 import {close, O, openat} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
+import {realClock} from '../../system/util/wait.ts';
 
 export interface WatchSet {
 	/** The FUSE node IDs of the watched files and directories. */
@@ -78,13 +79,13 @@ const SLICE_MS = 2;
 /** Scans all visible processes for watches on a mount. Never rejects. */
 export const scanWatches = async (mount: WatchedMount): Promise<WatchSet> => {
 	const found: WatchSet[] = [];
-	let sliceMs = performance.now();
+	let sliceMs = realClock.now();
 	for (const name of readdirSync('/proc')) {
 		if (!/^\d+$/.test(name)) continue;
 		found.push(...listProcessWatches(name, mount));
-		if (performance.now() - sliceMs < SLICE_MS) continue;
+		if (realClock.now() - sliceMs < SLICE_MS) continue;
 		await new Promise(resolve => setImmediate(resolve));
-		sliceMs = performance.now();
+		sliceMs = realClock.now();
 	}
 	return {
 		nodeids: new Set(found.flatMap(({nodeids}) => [...nodeids])),

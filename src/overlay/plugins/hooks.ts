@@ -8,6 +8,7 @@ import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
 import type {BytePath} from '../../system/util/byte-path.ts';
 import {compileGlobs} from '../../system/util/globs.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {spawnSandboxed} from '../../system/subprocess/sandbox.ts';
 import {
 	parseCommandPatterns,
@@ -149,20 +150,20 @@ const runHook = (
 	paths: readonly BytePath[],
 	{root, limitMs}: {root: string; limitMs: number},
 ): HookRun => {
-	const startMs = performance.now();
+	const startMs = realClock.now();
 	const input = Buffer.from(paths.map(path => `${path}\0`).join(''), 'latin1');
 	const process = spawnSandboxed([file], {env: {HEKAFS_ROOT: root}, input});
 	let timedOut = false;
-	const timer = setTimeout(() => {
+	const cancelTimer = realClock.after(limitMs, () => {
 		timedOut = true;
 		process.kill();
-	}, limitMs);
+	});
 	const ended = process.ended.then(({code, how, output}): HookResult => {
-		clearTimeout(timer);
+		cancelTimer();
 		const reason = timedOut ? `timed out after ${limitMs / 1000} s` : how;
 		return {
 			exitCode: timedOut ? null : code,
-			tookMs: Math.round(performance.now() - startMs),
+			tookMs: Math.round(realClock.now() - startMs),
 			problem: !timedOut && code === 0 ? undefined : `${reason} ${sanitizeOutput(output, 200)}`.trim(),
 			output: splitOutput(output),
 		};
@@ -319,7 +320,7 @@ class Hook {
 		if (this.#stopped) return;
 		this.#recordResult(paths.length, at, result);
 		const succeeded = result.problem === undefined;
-		this.#schedule.endRun(succeeded, performance.now());
+		this.#schedule.endRun(succeeded, realClock.now());
 		if (succeeded) this.#save();
 		else if (this.#schedule.isFailing)
 			log(`hook ${this.name} will not be retried until the hook or one of its files changes`);

@@ -4,7 +4,7 @@ import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../../system/util/globs.ts';
 import {NO_IO_URING} from '../../system/posix/drop-privileges.ts';
 import {spawnSandboxed, type SandboxedProcess, type SandboxExit} from '../../system/subprocess/sandbox.ts';
-import {withTimeout} from '../../system/util/wait.ts';
+import {realClock, withTimeout} from '../../system/util/wait.ts';
 import {parseCommandPatterns, type PluginFile} from './folder.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
 import {formatAccessProblem, getTreeSuffix} from './validator-access.ts';
@@ -141,7 +141,7 @@ export class CommandRunner implements ValidatorRunner {
 	}
 
 	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<ValidatorOutcome> {
-		const startMs = performance.now();
+		const startMs = realClock.now();
 		const trusted = await verifyBeforeStart(this.#plugin.file, limitMs);
 		if ('problem' in trusted) return {kind: 'failed', message: trusted.problem};
 		const argv =
@@ -150,7 +150,7 @@ export class CommandRunner implements ValidatorRunner {
 			env: {HEKAFS_PATH: path, HEKAFS_ROOT: root},
 			input: content,
 		});
-		const ended = await this.#waitForExit(process, Math.max(1, startMs + limitMs - performance.now()));
+		const ended = await this.#waitForExit(process, Math.max(1, startMs + limitMs - realClock.now()));
 		if (ended === undefined) return {kind: 'failed', message: `timed out after ${limitMs / 1000} s`};
 		const {code, how, output} = ended;
 		if (code === 0) return {kind: 'accepted'};

@@ -3,6 +3,7 @@
  * rejections.
  */
 import {compileGlobs} from '../../system/util/globs.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {
 	digestPlugin,
@@ -34,7 +35,7 @@ export const validatorBackoffMs = (failures: number): number =>
 interface QueuedJob {
 	readonly job: ValidatorJob;
 	readonly resolve: (outcome: ValidatorOutcome) => void;
-	readonly timer: NodeJS.Timeout;
+	readonly cancelTimer: () => void;
 }
 
 interface ValidatorCounts {
@@ -85,8 +86,8 @@ export class Validator {
 				resolve({kind: 'failed', message: `queue is full (${QUEUE_MAX} files)`});
 				return;
 			}
-			const timer = setTimeout(() => this.#expire(queued), QUEUE_TIMEOUT_MS);
-			const queued: QueuedJob = {job, resolve, timer};
+			const cancelTimer = realClock.after(QUEUE_TIMEOUT_MS, () => this.#expire(queued));
+			const queued: QueuedJob = {job, resolve, cancelTimer};
 			this.#queue.push(queued);
 			void this.#drainQueue();
 		});
@@ -99,8 +100,8 @@ export class Validator {
 	stop(): void {
 		this.#stopped = true;
 		this.#runner.stop();
-		for (const {resolve, timer} of this.#queue.splice(0)) {
-			clearTimeout(timer);
+		for (const {resolve, cancelTimer} of this.#queue.splice(0)) {
+			cancelTimer();
 			resolve({kind: 'gone'});
 		}
 	}
@@ -115,14 +116,14 @@ export class Validator {
 		if (this.#busy) return;
 		this.#busy = true;
 		for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
-			clearTimeout(next.timer);
+			next.cancelTimer();
 			next.resolve(await this.#run(next.job));
 		}
 		this.#busy = false;
 	}
 
 	async #run(job: ValidatorJob): Promise<ValidatorOutcome> {
-		const remainingMs = this.#retryAtMs - performance.now();
+		const remainingMs = this.#retryAtMs - realClock.now();
 		if (remainingMs > 0) {
 			const seconds = Math.ceil(remainingMs / 1000);
 			return {kind: 'failed', message: `${this.problem ?? 'unknown error'}; next attempt in ${seconds} s`};
@@ -134,7 +135,7 @@ export class Validator {
 			this.#failures++;
 			this.problem = outcome.message;
 			const backoffMs = validatorBackoffMs(this.#failures);
-			this.#retryAtMs = performance.now() + backoffMs;
+			this.#retryAtMs = realClock.now() + backoffMs;
 			if (backoffMs === 0) this.#runner.prepare();
 		} else {
 			this.#failures = 0;
@@ -304,7 +305,7 @@ export class Validators {
 
 	#needsLoad({name, stamp}: PluginFile): boolean {
 		const failure = this.#loadFailures.get(name);
-		if (failure?.stamp === stamp) return performance.now() >= failure.retryAtMs;
+		if (failure?.stamp === stamp) return realClock.now() >= failure.retryAtMs;
 		return (failure ?? this.#loaded.get(name))?.stamp !== stamp;
 	}
 
@@ -323,7 +324,7 @@ export class Validators {
 			const known = this.#loadFailures.get(name);
 			const before = known?.stamp === stamp ? known : undefined;
 			const failures = (before?.failures ?? 0) + 1;
-			const retryAtMs = performance.now() + validatorBackoffMs(failures);
+			const retryAtMs = realClock.now() + validatorBackoffMs(failures);
 			this.#loadFailures.set(name, {stamp, problem, failures, retryAtMs});
 			const suffix = this.#loaded.has(name) ? '; keeping the previous version' : '';
 			if (problem !== before?.problem)
