@@ -128,6 +128,7 @@ export class Components {
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),
 		}));
 		this.inotifyReplay = new InotifyReplay({
+			tasks: node.tasks,
 			overlay: getOverlay,
 			pollJournals: async () => store.journal.pollFast(),
 			files: () => store.journal.files,
@@ -147,6 +148,7 @@ export class Components {
 		const {node, loop, store, repair, cluster} = this;
 		const isCluster = settings.backend.kind === 'gluster';
 		this.#overlay = await mountOverlay({
+			tasks: node.tasks,
 			handover,
 			mountpoint: settings.mountpoint,
 			gateBuffer: node.ports.gate.buffer,
