@@ -5,7 +5,7 @@ import {type Backing, type BackingCalls, bindBackingCalls} from '../../system/ba
 import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {isRetryable, whenReadable} from '../journal/ports.ts';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
-import {type Gate} from '../../membership/gate.ts';
+import {type StoreNode} from '../node.ts';
 import {type HistoryReport} from '../../membership/report.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {computeInterval, repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
@@ -49,9 +49,8 @@ export interface AnnouncedPeriod {
 }
 
 /** The subset of the controller state that the history uses; see src/heal/controller-state.ts. */
-interface HistoryNode {
+interface HistoryNode extends StoreNode {
 	readonly self: string;
-	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
 	readonly current: {readonly generation: number; backingFor(user: HistoryUser): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
 	scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule;

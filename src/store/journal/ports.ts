@@ -2,13 +2,12 @@
 import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, type BackingCalls} from '../../system/backing/backing.ts';
 import {getErrorCode, HekafsError, type HekafsErrorCode} from '../../system/errors.ts';
-import {type Gate} from '../../membership/gate.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
+import {type StoreNode} from '../node.ts';
 
 /** The subset of the controller state that the journal uses; see src/heal/controller-state.ts. */
-export interface JournalNode {
+export interface JournalNode extends StoreNode {
 	readonly self: NodeUuid;
-	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
 	readonly current: {readonly generation: number; backingFor(user: 'journal'): Backing} | undefined;
 	readonly switching: {readonly isDeferred: boolean};
 	scaleProbeInterval(intervalMs: number): number;

@@ -2,6 +2,7 @@
 import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {escapePath} from '../journal/log.ts';
+import {type StoreNode} from '../node.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
@@ -35,7 +36,7 @@ export interface MirrorOverlay {
 }
 
 /** The subset of the controller state that the mirror uses; see src/heal/controller-state.ts. */
-export interface ClusterNode {
+export interface ClusterNode extends StoreNode {
 	readonly state: NodeState | undefined;
 	readonly current:
 		| (MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined})

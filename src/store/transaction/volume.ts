@@ -1,6 +1,5 @@
 /** A transaction's access to the private mount. It follows no symbolic links, and outlasts a switch to another mount. */
 import pLimit from 'p-limit';
-import {Gate} from '../../membership/gate.ts';
 import {runInBacking, type Backing} from '../../system/backing/backing.ts';
 import {orNull, isMissing, orThrow} from '../../system/backing/files.ts';
 import {HekafsError} from '../../system/errors.ts';
@@ -13,6 +12,7 @@ import {displayPath} from '../journal/log.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {statAt, openAt, isGone} from '../mirror/source.ts';
 import {listNames} from '../mirror/store.ts';
+import {type StoreNode} from '../node.ts';
 import {close, O} from '../../system/posix/files.ts';
 
 const CALL_TIMEOUT_MS = 60_000;
@@ -23,13 +23,9 @@ const BATCH_SIZE = 32;
 const CONCURRENCY = 8;
 
 /** The subset of the controller state that transactions use; see src/heal/controller-state.ts. */
-export interface TransactionNode {
+export interface TransactionNode extends StoreNode {
 	readonly self: string;
-	readonly ports: {
-		readonly gate: Gate;
-		readonly log: (text: string) => void;
-		readonly atStep?: ((at: PausePoint) => Promise<void>) | undefined;
-	};
+	readonly ports: StoreNode['ports'] & {readonly atStep?: ((at: PausePoint) => Promise<void>) | undefined};
 	readonly current:
 		| {readonly generation: number; backingFor(user: 'transaction' | 'barrier'): Backing}
 		| undefined;

@@ -41,6 +41,7 @@ import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {monotonicMs} from '../../../../src/system/util/steady-clock.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {entry, file, listTree} from '../../../support/history-events.ts';
+import {createStoreNode} from '../../../support/store-node.ts';
 
 const [A, B] = ['a'.repeat(36), 'b'.repeat(36)];
 const MIB = 1 << 20;
@@ -80,7 +81,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 	const history = new History({
 		node: {
 			self: A,
-			ports: {gate, log: text => state.problems.push(text)},
+			...createStoreNode(gate, text => state.problems.push(text)),
 			current: {generation, backingFor: () => state.wrap(state.volume.backing)},
 			switching: {isDeferred: false},
 			scaleSchedule: () => () => ({intervalMs: 20}),

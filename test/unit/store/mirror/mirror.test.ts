@@ -3,9 +3,11 @@ import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
+import {Gate} from '../../../../src/membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
 import {Mirror} from '../../../../src/store/mirror/mirror.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
+import {createStoreNode} from '../../../support/store-node.ts';
 
 test('queues new records of any age with their inode numbers, and requests a full scan after a gap', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
@@ -20,6 +22,7 @@ test('queues new records of any age with their inode numbers, and requests a ful
 	};
 	const overlay = {changed, serveMirror: () => undefined, serveMount: () => undefined};
 	const mirror = new Mirror(options, overlay, () => ({
+		...createStoreNode(new Gate(), t.log),
 		state: undefined,
 		current: undefined,
 		scaleInterval: ms => ms,

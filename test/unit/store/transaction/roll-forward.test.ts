@@ -11,6 +11,7 @@ import {rollForward} from '../../../../src/store/transaction/roll-forward.ts';
 import {TransactionVolume} from '../../../../src/store/transaction/volume.ts';
 import {openBacking} from '../../../../src/system/backing/backing.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {createStoreNode} from '../../../support/store-node.ts';
 
 const readState = (file: string) => {
 	const {mode, uid, gid, size} = fs.statSync(file);
@@ -29,7 +30,7 @@ const setUp = async (t: ExecutionContext) => {
 	// Cast: the test has only one mount.
 	const [gate, generation] = [new Gate(), 1 as Generation];
 	gate.set({state: 'open', generation, epoch: 1, degraded: false, unhealed: false});
-	const node = {self: 'a', ports: {gate, log: t.log}, current: {generation, backingFor: () => backing}};
+	const node = {...createStoreNode(gate, t.log), self: 'a', current: {generation, backingFor: () => backing}};
 	const transaction = new TransactionDirectory(new TransactionVolume(node, 'transaction'), '1');
 	await transaction.create();
 	const at = (path: string): string => join(root, path);
