@@ -50,6 +50,7 @@ const LAYERS = [
 		'store/backup',
 		'store/mirror',
 		'store/journal',
+		'store/node.ts',
 	],
 	['gluster'],
 	['fuse'],
