@@ -11,8 +11,8 @@ import {filterLines, matchesQuery, toLogLines, type LogLine, type LogQuery, merg
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
-import {unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
+import {withTimeout} from '../../system/util/wait.ts';
 import {BusyWriters} from './busy-writers.ts';
 import {readExpired} from './expired.ts';
 
@@ -23,13 +23,13 @@ const TIMEOUT_MS = 10_000;
 export const bindJournalFiles = (backing: Backing): JournalFiles =>
 	bindBackingCalls(backing, () => TIMEOUT_MS);
 
-/**
- * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
- * users.
- */
-const WRITE_SCHEDULE: RepeatSchedule = {intervalMs: 100, maxDutyCycle: 1 / 12, maxIntervalMs: 1000};
-/** How often the journals of other nodes are polled. */
-const FOLLOW_SCHEDULE: RepeatSchedule = {intervalMs: 1000, maxDutyCycle: 1 / 20, maxIntervalMs: 5000};
+/** How long a record waits for further ones, so that they share an append. */
+const WRITE_DELAY_MS = 100;
+/** How often the journals of other nodes are polled. GlusterFS has no event for a remote change. */
+const FOLLOW_MS = 1000;
+/** On busy servers, all journal work is limited to a sixth of the time in favour of users. */
+const limitWrites = limitDutyCycle(1 / 12, 1000);
+const limitPolls = limitDutyCycle(1 / 20, 5000);
 /** How long shutdown waits for the last records. */
 const FLUSH_TIMEOUT_MS = 3000;
 /** How long readers wait for the filesystem after startup; it is usually mounted by then. */
@@ -37,7 +37,7 @@ const STARTUP_WAIT_MS = 10_000;
 
 export interface JournalOptions {
 	readonly node: JournalNode;
-	readonly counter: JournalCounter;
+	readonly counter: Pick<JournalCounter, 'start' | 'cleanly' | 'reserveAhead' | 'close'>;
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
 	/**
@@ -72,16 +72,17 @@ export class Journal {
 	readonly #follower: JournalFollower;
 	readonly #gaps = new GapDetector();
 	readonly #listeners = new Set<(line: LogLine) => void>();
-	#stopLoops: ReadonlyArray<() => void> = [];
+	#tasks: readonly Task[] = [];
 	#stopping = false;
 	/** The number of dropped records at the last `writePending`. */
 	#droppedBefore = 0;
 	readonly #followLock = pLimit(1);
-	readonly #startedAtMs = performance.now();
+	readonly #startedAtMs: number;
 
 	constructor(options: JournalOptions) {
 		this.#options = options;
 		const {node, counter, overlay} = options;
+		this.#startedAtMs = node.ports.now();
 		this.#writer = new JournalWriter({
 			node: node.self,
 			run: Date.now(),
@@ -135,27 +136,39 @@ export class Journal {
 		};
 	}
 
-	/** Starts the background loops. */
+	/** Starts the background tasks. */
 	start(): void {
-		const records = this.#options.overlay()?.records;
+		const {node, overlay} = this.#options;
+		const records = overlay()?.records;
 		if (records !== undefined) void this.#writeOnDemand(records);
-		const {node} = this.#options;
-		this.#stopLoops = [
-			repeat(
-				WRITE_SCHEDULE,
-				async () => this.#write(),
-				() => (this.#writer.waiting > 0 ? undefined : records?.untilPushed()),
-			),
-			repeat(
-				() => ({...FOLLOW_SCHEDULE, intervalMs: node.scaleProbeInterval(FOLLOW_SCHEDULE.intervalMs)}),
-				async () => this.#follow(),
-			),
-		];
+		let hasBacklog = false;
+		const wakeAfterPush = async (): Promise<void> => {
+			await records?.untilPushed();
+			node.ports.after(WRITE_DELAY_MS, write.wake);
+		};
+		const write = node.tasks.run(
+			'write the journal',
+			{atLeastEveryMs: () => (hasBacklog ? WRITE_DELAY_MS : Infinity), pauseMs: limitWrites},
+			async () => {
+				await this.#write();
+				hasBacklog = this.#writer.waiting > 0;
+				if (!hasBacklog) void wakeAfterPush();
+			},
+		);
+		const follow = node.tasks.run(
+			'read the journals',
+			{atLeastEveryMs: () => node.scaleProbeInterval(FOLLOW_MS), pauseMs: limitPolls},
+			async () => this.#follow(),
+		);
+		this.#tasks = [write, follow];
+		// A flush before the start may have left records that no push will announce.
+		if (this.#writer.waiting > 0) write.wake();
+		else void wakeAfterPush();
 	}
 
 	/** Writes all pending records. Gives up after 3 s. */
 	async flush(): Promise<void> {
-		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, unrefClock);
+		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, this.#options.node.ports);
 	}
 
 	/**
@@ -190,9 +203,9 @@ export class Journal {
 		await this.flush();
 	}
 
-	/** Stops the loops and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
+	/** Stops the tasks and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
 	async stop(): Promise<void> {
-		for (const stopLoop of this.#stopLoops) stopLoop();
+		for (const task of this.#tasks) void task.stop();
 		this.#stopping = true;
 		await this.flush();
 		const last = this.#options.overlay()?.records.counter;
@@ -273,7 +286,12 @@ export class Journal {
 	}
 
 	async #whenReadable<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
-		return whenReadable(() => this.#files(), read, this.#startedAtMs + STARTUP_WAIT_MS);
+		return whenReadable(
+			() => this.#files(),
+			read,
+			this.#startedAtMs + STARTUP_WAIT_MS,
+			this.#options.node.ports,
+		);
 	}
 
 	#files(): JournalFiles | undefined {

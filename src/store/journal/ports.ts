@@ -1,7 +1,7 @@
 /** The interfaces through which the journal uses the node, the overlay and its own files. */
-import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, type BackingCalls} from '../../system/backing/backing.ts';
 import {getErrorCode, HekafsError, type HekafsErrorCode} from '../../system/errors.ts';
+import {realClock, sleep} from '../../system/util/wait.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type StoreNode} from '../node.ts';
 
@@ -62,13 +62,14 @@ export const isRetryable = (error: unknown): boolean => RETRYABLE.has(getErrorCo
 /**
  * Runs a read of the journals or the history for a user, and retries while the filesystem is unavailable.
  * @param files Returns undefined while nothing is mounted.
- * @param untilMs Retry deadline, by performance.now().
+ * @param untilMs Retry deadline, by `clock`.
  * @throws HekafsError HEKAFS_MOUNT_LOST after the deadline; any non-retryable error from `read`.
  */
 export const whenReadable = async <Files, T>(
 	files: () => Files | undefined,
 	read: (files: Files) => Promise<T>,
 	untilMs: number,
+	clock = realClock,
 ): Promise<T> => {
 	for (;;) {
 		const current = files();
@@ -77,12 +78,12 @@ export const whenReadable = async <Files, T>(
 		} catch (error) {
 			if (!isRetryable(error)) throw error;
 		}
-		if (performance.now() >= untilMs)
+		if (clock.now() >= untilMs)
 			throw new HekafsError(
 				'HEKAFS_MOUNT_LOST',
 				'cannot read the journal and the history: they are stored in the filesystem, which needs a quorum of config servers',
 				{remedy: 'To see which servers are down, run: hfs_config status'},
 			);
-		await delay(RETRY_MS);
+		await sleep(clock, RETRY_MS);
 	}
 };
