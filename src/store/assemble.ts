@@ -10,6 +10,7 @@ import {Leases, type LeasesOptions} from './lease/leases.ts';
 import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quiesce.ts';
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
+import {bindWritersDirectory, type WritersBinder} from './lease/writers-directory.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
 import {Mirror, type ClusterNode, type MirrorOptions, type MirrorOverlay} from './mirror/mirror.ts';
 import {ClusterClock, type ClusterClockOptions} from './history/clock.ts';
@@ -71,6 +72,8 @@ export class Store {
 	leases: Leases | undefined;
 	readonly #options: StoreOptions;
 	#overlay: StoreOverlay | undefined;
+	readonly #bindWriters: WritersBinder = backing =>
+		bindWritersDirectory(backing, () => this.#overlay?.leases.trackStampRequest());
 
 	/** @throws As the constructor of `JournalCounter`. */
 	constructor(options: StoreOptions) {
@@ -79,6 +82,7 @@ export class Store {
 		this.barriers = new BarrierWatcher(
 			node,
 			() => this.#overlay!.leases,
+			this.#bindWriters,
 			async () => this.journal.readIfTouched(),
 		);
 		const listPeers = (): NodeUuid[] =>
@@ -105,6 +109,7 @@ export class Store {
 		});
 		this.quiescer = new Quiescer({
 			self: node.self,
+			clock: node.ports,
 			overlay: () => this.#overlay,
 			leases: () => this.leases,
 			journal: this.journal,
@@ -120,11 +125,12 @@ export class Store {
 			quiescer: this.quiescer,
 			leases: () => this.leases,
 			overlay: () => this.#overlay!,
-			trackStampRequest: () => this.#overlay?.leases.trackStampRequest(),
+			bindWriters: this.#bindWriters,
 			mirrorDirectory: getMirrorDirectory(settings.state),
 			isServer: () => this.#isServer,
 		});
 		this.snapshots = new Snapshots({
+			clock: node.ports,
 			holdAll: async () => this.quiescer.holdAll(),
 			mount: () => node.current,
 			mirror: () => this.mirror,
@@ -165,6 +171,8 @@ export class Store {
 			node: node.self,
 			table: overlay.leases,
 			gate,
+			tasks: node.tasks,
+			bindWriters: this.#bindWriters,
 			mount: () => node.current,
 			mirror,
 			announcements: overlay.announcements,

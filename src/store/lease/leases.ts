@@ -9,16 +9,15 @@ import {type AnnouncedPeriod} from '../history/history.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {type Gate} from '../../membership/gate.ts';
 import {Errno} from '../../system/posix/errno.ts';
-import {computeInterval, type RepeatSchedule} from '../../system/util/repeat.ts';
-import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {type Clock, realClock, retry, unrefClock, withTimeout, sleep} from '../../system/util/wait.ts';
+import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {type Clock, retry, withTimeout} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
 import {computeTreeVersion, type Scope, MEMBER_LOCK_BYTE, type WritersState} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
-import {bindWritersDirectory, type WritersDirectory} from './writers-directory.ts';
+import {type WritersBinder, type WritersDirectory} from './writers-directory.ts';
 
 const debug = createDebug('hekafs:lease');
 
@@ -43,6 +42,8 @@ export interface LeasesOptions
 		Pick<MirrorProofOptions, 'mirror' | 'readJournals'> {
 	readonly table: LeaseTable;
 	readonly gate: Gate;
+	readonly tasks: TaskRunner;
+	readonly bindWriters: WritersBinder;
 	/** Returns the private mount in use, if any. */
 	readonly mount: () =>
 		| {readonly generation: number; backingFor(user: 'lease' | 'member-lock'): Backing}
@@ -53,12 +54,11 @@ export interface LeasesOptions
 }
 
 /** Work on behalf of readers takes at most a third of the time. */
-const PROOF_SCHEDULE: RepeatSchedule = {intervalMs: 20, maxDutyCycle: 1 / 3, maxIntervalMs: 500};
+const limitProofs = limitDutyCycle(1 / 3, 500);
+const PROOF_PAUSE_MS = 20;
 /** An invalidation outlasts the loss of one server and a switch to another mount. */
 const INVALIDATE_RETRY = {intervalMs: 100, timeoutMs: 6000};
 const STOP_TIMEOUT_MS = 2000;
-
-const clock: Clock = {now: monotonicMs, after: realClock.after};
 
 /** Announces this node's changes, proves its mirror current, and removes stale announcements. */
 export class Leases {
@@ -67,9 +67,10 @@ export class Leases {
 	readonly #proof: MirrorProof;
 	readonly #stale: StaleAnnouncements;
 	readonly #directories = new WeakMap<Backing, WritersDirectory>();
-	/** The scopes for which a proof has been requested since the last one began; undefined if there is no request. */
-	#wanted: Set<Scope> | undefined;
-	#isProving = false;
+	/** The scopes for which a proof has been requested since the last one began. */
+	readonly #wanted = new Set<Scope>();
+	readonly #proofTask: Task;
+	readonly #clock: Clock;
 	#memberLockEpoch = 0;
 	/** The state in which `readBasis` last found no announcement. */
 	#idleState: WritersState | undefined;
@@ -78,16 +79,25 @@ export class Leases {
 
 	constructor(options: LeasesOptions) {
 		this.#options = options;
+		const clock = (this.#clock = {now: options.table.now, after: options.tasks.clock.after});
 		this.#announcer = new Announcer({
 			...options,
 			clock,
 			writing: async write => this.#writing(write),
 			getLayout: () => options.table.layout,
 			getConnectionEpoch: () => options.gate.syncEpoch,
-			onAnnounced: () => void this.#prove([]),
+			onAnnounced: () => {
+				this.#proof.suspectVersion();
+				this.#proofTask.wake();
+			},
 		});
 		this.#proof = new MirrorProof({...options, clock, isOwn: name => this.#announcer.owns(name)});
 		this.#stale = new StaleAnnouncements(clock.now);
+		this.#proofTask = options.tasks.run(
+			'prove the mirror current',
+			{atLeastEveryMs: Infinity, pauseMs: durationMs => Math.max(PROOF_PAUSE_MS, limitProofs(durationMs))},
+			async () => this.#prove(),
+		);
 	}
 
 	/**
@@ -103,7 +113,10 @@ export class Leases {
 					request.layout,
 				);
 			else if (request.kind === 'invalidate') await this.invalidate();
-			else void this.#prove([request.scope]);
+			else {
+				this.#wanted.add(request.scope);
+				this.#proofTask.wake();
+			}
 			return 0;
 		} catch (error) {
 			debug('%s: %o', request.kind, error);
@@ -116,7 +129,10 @@ export class Leases {
 	 * @throws HekafsError as `Backing.call`. The attempt is then repeated in the background.
 	 */
 	async invalidate(): Promise<void> {
-		await retry(async () => this.#announcer.invalidate(), isRetryable, INVALIDATE_RETRY);
+		await retry(async () => this.#announcer.invalidate(), isRetryable, {
+			...INVALIDATE_RETRY,
+			clock: this.#clock,
+		});
 	}
 
 	/**
@@ -210,43 +226,33 @@ export class Leases {
 	/** Withdraws the announcement. Call after the overlay has stopped and before the private mount ends. Never rejects. */
 	async stop(): Promise<void> {
 		this.#isStopping = true;
+		void this.#proofTask.stop();
 		const stopped = this.#announcer.stop().catch((error: unknown) => debug('cannot withdraw: %o', error));
-		await withTimeout(stopped, STOP_TIMEOUT_MS, () => undefined, unrefClock);
+		await withTimeout(stopped, STOP_TIMEOUT_MS, () => undefined, this.#clock);
 	}
 
-	/**
-	 * Updates the coverage of leases. Requests that arrive meanwhile are served together afterwards. Never rejects.
-	 * @param scopes As for `MirrorProof.update`.
-	 */
-	async #prove(scopes: readonly Scope[]): Promise<void> {
+	/** Updates the coverage of leases. Never rejects: readers repeat their requests while they lack a lease. */
+	async #prove(): Promise<void> {
 		const {gate} = this.#options;
-		this.#wanted = new Set([...(this.#wanted ?? []), ...scopes]);
-		if (scopes.length === 0) this.#proof.suspectVersion();
-		if (this.#isProving) return;
-		this.#isProving = true;
-		while (this.#wanted !== undefined && !this.#isStopping) {
-			const [wanted, startMs] = [[...this.#wanted], clock.now()];
-			this.#wanted = undefined;
-			try {
-				if (!(await this.#proof.update(this.#getDirectory(gate.view().generation), gate.syncEpoch, wanted)))
-					await this.#writing(async directory => directory.create());
-				else if (this.#staleLock.activeCount === 0) void this.#removeStale(this.#proof.foreign);
-			} catch (error) {
-				debug('cannot prove: %o', error);
-			}
-			await sleep(unrefClock, computeInterval(PROOF_SCHEDULE, clock.now() - startMs));
+		const wanted = [...this.#wanted];
+		this.#wanted.clear();
+		try {
+			if (!(await this.#proof.update(this.#getDirectory(gate.view().generation), gate.syncEpoch, wanted)))
+				await this.#writing(async directory => directory.create());
+			else if (this.#staleLock.activeCount === 0) void this.#removeStale(this.#proof.foreign);
+		} catch (error) {
+			debug('cannot prove: %o', error);
 		}
-		this.#isProving = false;
 	}
 
 	/** Also takes the lock of `MEMBER_LOCK_BYTE`. Never rejects. */
 	async #removeStale(foreign: readonly string[]): Promise<void> {
-		const {onAbandoned, log, mount, gate} = this.#options;
+		const {onAbandoned, log, mount, gate, bindWriters} = this.#options;
 		const remove = async (directory: WritersDirectory): Promise<void> => {
 			await this.#announcer.removeResurrected(directory, foreign);
 			for (const name of await this.#stale.remove(directory, foreign, onAbandoned))
 				log(`removed the announcement ${name} of a writer that is gone`);
-			const member = bindWritersDirectory(mount()!.backingFor('member-lock'));
+			const member = bindWriters(mount()!.backingFor('member-lock'));
 			// A brick that has restarted has lost the lock.
 			if (gate.syncEpoch !== this.#memberLockEpoch) await member.unlock();
 			this.#memberLockEpoch = gate.syncEpoch;
@@ -277,9 +283,7 @@ export class Leases {
 		if (mount === undefined || mount.generation !== generation)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot reach the config servers');
 		const backing = mount.backingFor('lease');
-		const directory =
-			this.#directories.get(backing) ??
-			bindWritersDirectory(backing, () => this.#options.table.trackStampRequest());
+		const directory = this.#directories.get(backing) ?? this.#options.bindWriters(backing);
 		this.#directories.set(backing, directory);
 		return directory;
 	}

@@ -30,8 +30,11 @@ export const BARRIER_CHECK_MS = 250;
 
 /** How long a writer relies on an announcement, from the start of its creation or of its last renewal. */
 export const ANNOUNCEMENT_VALID_MS = 10_000;
-/** How long another node must have seen an announcement without a renewal before it may remove it. */
-export const ANNOUNCEMENT_STALE_MS = 15_000;
+/**
+ * How long another node must have seen an announcement without a renewal before it may remove it. By then its
+ * writer no longer relies on it, even if their clocks run at different rates.
+ */
+export const ANNOUNCEMENT_STALE_MS = 1.5 * ANNOUNCEMENT_VALID_MS;
 
 /**
  * The part of the tree that an announcement covers: one of the two constants below, or a hash of the name of a

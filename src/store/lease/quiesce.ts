@@ -3,7 +3,7 @@ import {randomUUID} from 'node:crypto';
 import createDebug from 'debug';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {type Clock, sleep, withTimeout} from '../../system/util/wait.ts';
 import {type History} from '../history/history.ts';
 import {type Journal} from '../journal/journal.ts';
 import {type Leases} from './leases.ts';
@@ -44,6 +44,7 @@ export interface HoldingOverlay {
 /** Dependencies of `Quiescer`. */
 export interface QuiescerOptions {
 	readonly self: NodeUuid;
+	readonly clock: Clock;
 	readonly overlay: () => HoldingOverlay | undefined;
 	readonly leases: () => Pick<Leases, 'listAnnounced' | 'withdraw'> | undefined;
 	readonly journal: Pick<Journal, 'flush' | 'figures' | 'readToEnd' | 'pollFast'>;
@@ -77,7 +78,7 @@ export class Quiescer {
 	 * @throws HekafsError HEKAFS_BUSY if the changes or their records do not complete in time; as `Leases.withdraw`.
 	 */
 	async handle(request: QuiesceRequest): Promise<QuiesceReply> {
-		const {self, journal, history} = this.#options;
+		const {self, clock, journal, history} = this.#options;
 		let isDone = true;
 		if (request.kind === 'flush') [isDone] = await Promise.all([history.flushForQuery(), journal.flush()]);
 		else if (request.kind === 'withdraw') await this.#options.leases()?.withdraw();
@@ -85,7 +86,7 @@ export class Quiescer {
 		else if (request.kind === 'hold') {
 			this.#hold ??= {
 				ids: new Set(),
-				cancelExpiry: unrefClock.after(HOLD_MAX_MS, () => this.#endHold()),
+				cancelExpiry: clock.after(HOLD_MAX_MS, () => this.#endHold()),
 				isQuiet: this.#beginHold(),
 			};
 			this.#hold.ids.add(request.id);
@@ -111,11 +112,11 @@ export class Quiescer {
 
 	/** Sends a request to any node, including this one. Resolves with undefined if it fails, as on version 0.3.0. */
 	async ask(node: string, request: QuiesceRequest): Promise<QuiesceReply | undefined> {
-		const {self, send} = this.#options;
+		const {self, clock, send} = this.#options;
 		const uuid = parseNodeUuid(node);
 		if (uuid === undefined) return undefined;
 		const reply = uuid === self ? this.handle(request) : send(uuid, request, HOLD_MAX_MS);
-		return withTimeout(reply, HOLD_MAX_MS, () => undefined, unrefClock).catch((error: unknown) => {
+		return withTimeout(reply, HOLD_MAX_MS, () => undefined, clock).catch((error: unknown) => {
 			debug('%s on %s: %o', request.kind, node, error);
 			return undefined;
 		});
@@ -127,13 +128,13 @@ export class Quiescer {
 	 * @throws HekafsError HEKAFS_BUSY, naming a writer that cannot be held; as `Leases.listAnnounced`.
 	 */
 	async holdAll(): Promise<ClusterHold> {
-		const {self, leases, journal, listPeers} = this.#options;
+		const {self, clock, leases, journal, listPeers} = this.#options;
 		const listAnnounced = async () => (await leases()?.listAnnounced()) ?? [];
 		const askAll = async (nodes: Iterable<string>, request: QuiesceRequest) =>
 			new Map(
 				await Promise.all([...nodes].map(async node => [node, await this.ask(node, request)] as const)),
 			);
-		await sleep(unrefClock, Math.max(0, this.#nextHoldMs - unrefClock.now()));
+		await sleep(clock, Math.max(0, this.#nextHoldMs - clock.now()));
 		const writers = (await listAnnounced()).map(({node}) => node);
 		// Writers must not wait for the timeout of a node that is down, or for a hold that cannot succeed.
 		const pings = await askAll(new Set([self, ...listPeers(), ...writers]), {kind: 'ping'});
@@ -145,12 +146,12 @@ export class Quiescer {
 				'HEKAFS_BUSY',
 				`node ${absent.node} is announced as a writer, but does not respond or has crashed`,
 			);
-		const [id, startMs] = [randomUUID(), unrefClock.now()];
+		const [id, startMs] = [randomUUID(), clock.now()];
 		const nodes = [...pings.keys()].filter(node => pings.get(node) !== undefined);
 		const replies = await askAll(nodes, {kind: 'hold', id});
 		const release = (): void => {
 			if (nodes.length === 0) return;
-			this.#nextHoldMs = unrefClock.now() + Math.min(HOLD_MAX_MS, unrefClock.now() - startMs);
+			this.#nextHoldMs = clock.now() + Math.min(HOLD_MAX_MS, clock.now() - startMs);
 			void askAll(nodes.splice(0), {kind: 'release', id});
 		};
 		const failed = nodes.find(node => writers.includes(node) && replies.get(node) === undefined);

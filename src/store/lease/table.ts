@@ -67,18 +67,19 @@ export const createLeaseBuffer = (): SharedArrayBuffer =>
 /** One thread's view of the table. A scope is always given with the layout in which it was determined. */
 export class LeaseTable {
 	readonly barriers: BarrierTable;
+	/** The clock of all times in the shared tables. Unlike the node's clock, it has the same origin in all threads. */
+	readonly now: () => number;
 	readonly #numbers: Float64Array;
 	readonly #versions: BigInt64Array;
 	readonly #words: Int32Array;
 	readonly #lock: SharedLock;
-	readonly #now: () => number;
 
 	constructor(buffer: SharedArrayBuffer, now: () => number = monotonicMs) {
 		this.#numbers = new Float64Array(buffer);
 		this.#versions = new BigInt64Array(buffer);
 		this.#words = new Int32Array(buffer);
 		this.#lock = new SharedLock(this.#words, 0);
-		this.#now = now;
+		this.now = now;
 		this.barriers = new BarrierTable(buffer, SLOTS * Float64Array.BYTES_PER_ELEMENT);
 	}
 
@@ -99,7 +100,7 @@ export class LeaseTable {
 		return this.#lock.run(() => {
 			if (this.#includes(FOREIGN, scope, layout)) return NO_LEASE;
 			const startMs = this.#numbers[CHECKED_AT]!;
-			const nowMs = this.#now();
+			const nowMs = this.now();
 			if (startMs === 0 || nowMs >= this.#numbers[NEXT_CHECK_AT]!) return undefined;
 			if (nowMs >= startMs + USABLE_MS) return NO_LEASE;
 			return this.#toLease({startMs, version: this.#versions[CHECKED_VERSION]!}, scope, layout);
@@ -115,8 +116,8 @@ export class LeaseTable {
 	check(scope: Scope, layout: number, readVersion: () => bigint): Lease {
 		const completed = Atomics.load(this.#words, COMPLETED_CHECKS_WORD);
 		const waitMs = this.#lock.run(() => {
-			const remainingMs = this.#numbers[CHECKING_SINCE]! + USABLE_MS - this.#now();
-			if (remainingMs <= 0) this.#numbers[CHECKING_SINCE] = this.#now();
+			const remainingMs = this.#numbers[CHECKING_SINCE]! + USABLE_MS - this.now();
+			if (remainingMs <= 0) this.#numbers[CHECKING_SINCE] = this.now();
 			return remainingMs;
 		});
 		if (waitMs > 0) {
@@ -124,7 +125,7 @@ export class LeaseTable {
 			const shared = this.getLease(scope, layout);
 			if (shared !== undefined) return shared;
 		}
-		const check = {startMs: this.#now(), version: readVersion()};
+		const check = {startMs: this.now(), version: readVersion()};
 		const lease = this.#lock.run(() => {
 			this.#recordCheck(check);
 			return this.#includes(FOREIGN, scope, layout) ? NO_LEASE : this.#toLease(check, scope, layout);
@@ -136,7 +137,7 @@ export class LeaseTable {
 
 	#recordCheck({startMs, version}: LeaseCheck): void {
 		if (startMs < this.#numbers[CHECKED_AT]!) return;
-		const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.#now() - startMs) / CHECK_DUTY_CYCLE);
+		const pauseMs = Math.min(CHECK_INTERVAL_MAX_MS, (this.now() - startMs) / CHECK_DUTY_CYCLE);
 		this.#numbers[NEXT_CHECK_AT] = startMs + Math.max(USABLE_MS, this.#isCovered(version) ? 0 : pauseMs);
 		this.#numbers[CHECKING_SINCE] = -Infinity;
 		this.#numbers[CHECKED_AT] = startMs;

@@ -72,6 +72,9 @@ export interface WritersDirectory {
 	isLocked(byte: number): Promise<boolean>;
 }
 
+/** `bindWritersDirectory`, with the node's `track`. */
+export type WritersBinder = (backing: Backing) => WritersDirectory;
+
 /**
  * Binds the operations to a private mount.
  * @param track As `LeaseTable.trackStampRequest`.

@@ -3,8 +3,7 @@ import pLimit from 'p-limit';
 import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
-import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {sleep, unrefClock} from '../../system/util/wait.ts';
+import {sleep} from '../../system/util/wait.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {
 	type Scope,
@@ -14,22 +13,29 @@ import {
 	overlapsScope,
 } from '../lease/protocol.ts';
 import {LeaseTable} from '../lease/table.ts';
-import {bindWritersDirectory, type WritersDirectory} from '../lease/writers-directory.ts';
+import {type WritersBinder, type WritersDirectory} from '../lease/writers-directory.ts';
 import {type TransactionNode} from './volume.ts';
 
 /** Call a method after a read, and before its result is used. The methods throw as `Backing.call`. */
 export class BarrierWatcher {
 	readonly #node: TransactionNode;
 	readonly #getTable: () => LeaseTable;
+	readonly #bindWriters: WritersBinder;
 	readonly #readJournals: () => Promise<void>;
 	readonly #lock = pLimit(1);
 	readonly #directories = new WeakMap<Backing, WritersDirectory>();
 	#last: {readonly atMs: number; readonly scopes: readonly Scope[]} = {atMs: -Infinity, scopes: []};
 
 	/** @param readJournals Delivers the new records of all nodes. */
-	constructor(node: TransactionNode, getTable: () => LeaseTable, readJournals: () => Promise<void>) {
+	constructor(
+		node: TransactionNode,
+		getTable: () => LeaseTable,
+		bindWriters: WritersBinder,
+		readJournals: () => Promise<void>,
+	) {
 		this.#node = node;
 		this.#getTable = getTable;
+		this.#bindWriters = bindWriters;
 		this.#readJournals = readJournals;
 	}
 
@@ -38,7 +44,7 @@ export class BarrierWatcher {
 	 * received the journal records of each transaction that an earlier read can have seen.
 	 */
 	async isBarred(paths: ReadonlyArray<BytePath | undefined> = [undefined]): Promise<boolean> {
-		const sinceMs = monotonicMs() - BARRIER_CHECK_MS;
+		const sinceMs = this.#getTable().now() - BARRIER_CHECK_MS;
 		await this.#lock(async () => (this.#last.atMs < sinceMs ? this.#check() : undefined));
 		return paths
 			.flatMap(path => (path === undefined ? [WHOLE_TREE] : listScopesOfPath(path)))
@@ -51,23 +57,19 @@ export class BarrierWatcher {
 	 */
 	async wait(path?: BytePath): Promise<void> {
 		while (await this.isBarred([path])) {
-			if (monotonicMs() > this.#getTable().barriers.deadlineMs)
+			const {barriers, now} = this.#getTable();
+			if (now() > barriers.deadlineMs)
 				throw new HekafsError('HEKAFS_TIMEOUT', 'a transaction has not completed');
-			await sleep(unrefClock, BARRIER_CHECK_MS / 4);
+			await sleep(this.#node.ports, BARRIER_CHECK_MS / 4);
 		}
 	}
 
 	async #check(): Promise<void> {
-		const [table, atMs, backing] = [
-			this.#getTable(),
-			monotonicMs(),
-			this.#node.current?.backingFor('barrier'),
-		];
+		const {barriers, now} = this.#getTable();
+		const [atMs, backing] = [now(), this.#node.current?.backingFor('barrier')];
 		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
-		const directory =
-			this.#directories.get(backing) ?? bindWritersDirectory(backing, () => table.trackStampRequest());
+		const directory = this.#directories.get(backing) ?? this.#bindWriters(backing);
 		this.#directories.set(backing, directory);
-		const {barriers} = table;
 		let {scopes} = barriers;
 		try {
 			const state = await directory.readState();

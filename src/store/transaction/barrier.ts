@@ -1,8 +1,10 @@
 /** Adds and removes the barriers of transactions, and waits for the writers that precede them (ADR-0096). */
+import assert from 'node:assert/strict';
 import {HekafsError} from '../../system/errors.ts';
-import {pollUntil, sleep, realClock} from '../../system/util/wait.ts';
+import {pollUntil, sleep} from '../../system/util/wait.ts';
 import {Leases} from '../lease/leases.ts';
 import {
+	ANNOUNCEMENT_STALE_MS,
 	type Scope,
 	parseAnnouncement,
 	overlapsScope,
@@ -16,16 +18,24 @@ import {
 	isBarrier,
 } from '../lease/protocol.ts';
 import {Quiescer} from '../lease/quiesce.ts';
-import {bindWritersDirectory, type WritersDirectory} from '../lease/writers-directory.ts';
+import {type WritersBinder, type WritersDirectory} from '../lease/writers-directory.ts';
+import {SEARCH_MS, TAKEOVER_MS} from './directory.ts';
 import {type TransactionRequest} from './manifest.ts';
 import {TransactionVolume, type TransactionNode} from './volume.ts';
 
 /** Each scope needs a file. More of them are replaced by the whole tree. */
 const SCOPES_MAX = 16;
-/** Long enough for the announcement of a dead writer to expire, and for a dead node's transaction to be recovered. */
+/** How long a transaction waits for the announcements that precede its barrier. */
 const DRAIN = {intervalMs: 50, timeoutMs: 40_000};
 /** How long requests wait at a barrier, plus a tenth of a second per path. */
 const WAIT_SECONDS = 90;
+// An observer may find the last renewal of an announcement up to one period late.
+assert(2 * ANNOUNCEMENT_STALE_MS < DRAIN.timeoutMs, 'a dead writer would fail a transaction');
+assert(SEARCH_MS + TAKEOVER_MS < DRAIN.timeoutMs, "a dead node's transaction would fail the next one");
+assert(
+	DRAIN.timeoutMs + SEARCH_MS + TAKEOVER_MS < 1000 * WAIT_SECONDS,
+	'requests would fail before a transaction is recovered',
+);
 
 /** Returns the ID of the transaction to which an announcement belongs, if it is a barrier. */
 const getTransactionId = (name: string): string | undefined =>
@@ -37,8 +47,7 @@ export interface BarriersOptions {
 	readonly history: {readonly clock: {now(): number}};
 	readonly quiescer: Pick<Quiescer, 'ask'>;
 	readonly leases: () => Pick<Leases, 'readBasis'> | undefined;
-	/** As `LeaseTable.trackStampRequest`. */
-	readonly trackStampRequest: () => Disposable | undefined;
+	readonly bindWriters: WritersBinder;
 }
 
 /** The methods throw as `TransactionVolume.withBacking`. */
@@ -52,9 +61,7 @@ export class Barriers {
 	}
 
 	async #use<T>(use: (directory: WritersDirectory) => Promise<T>): Promise<T> {
-		return this.#volume.withBacking(async backing =>
-			use(bindWritersDirectory(backing, this.#options.trackStampRequest)),
-		);
+		return this.#volume.withBacking(async backing => use(this.#options.bindWriters(backing)));
 	}
 
 	/** Lists the transactions that have a barrier. */
@@ -88,7 +95,7 @@ export class Barriers {
 				for (const scope of scopes) await directory.add(formatAnnouncement({...barrier, scope}));
 				await directory.setNewVersion(false);
 			});
-			await sleep(realClock, BARRIER_CHECK_MS + LEASE_MARGIN_MS);
+			await sleep(node.ports, BARRIER_CHECK_MS + LEASE_MARGIN_MS);
 			others = await this.#listOverlapping(id, scopes);
 			// Of two transactions that wait for each other, the one with the higher ID starts again.
 			if (others.every(name => (getTransactionId(name) ?? id) >= id)) break;
@@ -134,7 +141,7 @@ export class Barriers {
 			remaining = remaining.filter(name => listed.includes(name));
 			return remaining.length === 0;
 		};
-		if (await pollUntil(isDrained, DRAIN)) return;
+		if (await pollUntil(isDrained, {...DRAIN, clock: this.#options.node.ports})) return;
 		const writer = parseAnnouncement(remaining[0]!)?.node ?? remaining[0]!;
 		throw new HekafsError(
 			'HEKAFS_BUSY',

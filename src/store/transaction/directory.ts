@@ -33,6 +33,12 @@ export const REMOVED = assumeBytePath('removed');
 const ABORT = assumeBytePath('abort');
 const DECISION = assumeBytePath('decision');
 
+export const HEARTBEAT_MS = 1000;
+/** Another node takes a transaction over after this time without a heartbeat. That is safe at any moment. */
+export const TAKEOVER_MS = 6 * HEARTBEAT_MS;
+/** How often a config server looks for transactions while it has seen none. */
+export const SEARCH_MS = 20_000;
+
 export type TransactionDecision = TransactionManifest | 'abort';
 
 const provideAbortFile = async (files: number): Promise<void> =>

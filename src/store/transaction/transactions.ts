@@ -9,9 +9,8 @@ import {procFdPath} from '../../system/posix/blocking.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {decodeStatx} from '../../system/posix/statx.ts';
 import {isWithin, getParentPath, type BytePath} from '../../system/util/byte-path.ts';
-import {repeat, type RepeatSchedule} from '../../system/util/repeat.ts';
-import {monotonicMs} from '../../system/util/steady-clock.ts';
-import {withTimeout, pollUntil} from '../../system/util/wait.ts';
+import {type Task} from '../../system/util/tasks.ts';
+import {type Clock, withTimeout, pollUntil} from '../../system/util/wait.ts';
 import {fullPath} from '../backup/scan.ts';
 import {type RecordedChanges, describeContent} from '../history/events.ts';
 import {History} from '../history/history.ts';
@@ -24,7 +23,14 @@ import {LeaseTable} from '../lease/table.ts';
 import {countLinks} from '../mirror/record.ts';
 import {Barriers, type BarriersOptions} from './barrier.ts';
 import {compareTree} from './compare.ts';
-import {TransactionDirectory, TRANSACTIONS, type TransactionDecision} from './directory.ts';
+import {
+	HEARTBEAT_MS,
+	SEARCH_MS,
+	TAKEOVER_MS,
+	TransactionDirectory,
+	TRANSACTIONS,
+	type TransactionDecision,
+} from './directory.ts';
 import {
 	findAffected,
 	type TransactionRequest,
@@ -36,11 +42,6 @@ import {rollForward} from './roll-forward.ts';
 import {stageEntries, readSourceStates, discardedError} from './stage.ts';
 import {TransactionVolume, type TransactionNode} from './volume.ts';
 
-const HEARTBEAT_MS = 1000;
-/** Another node takes a transaction over after this time without a heartbeat. That is safe at any moment. */
-const TAKEOVER_MS = 6000;
-/** How often a config server looks for transactions while it has seen none. */
-const SEARCH_MS = 20_000;
 /** How long readers wait for nodes that are slow to read the records, and a shutdown for a commit. */
 const GRACE_MS = 2000;
 const FLUSH = {intervalMs: 200, timeoutMs: 20_000};
@@ -54,8 +55,11 @@ const INODE_BYTES = 8192;
 
 /** Dependencies of `Transactions`. */
 export interface TransactionsOptions extends BarriersOptions {
-	readonly node: TransactionNode & {scaleSchedule(schedule: RepeatSchedule): () => RepeatSchedule};
-	readonly history: Pick<History, 'clock' | 'now' | 'record' | 'flush' | 'readFile' | 'report'>;
+	readonly node: TransactionNode & {scaleInterval(intervalMs: number): number};
+	readonly history: Pick<History, 'now' | 'record' | 'flush' | 'readFile'> & {
+		readonly clock: Pick<History['clock'], 'now' | 'leadMs'>;
+		report(): {readonly fileLimitBytes: number};
+	};
 	readonly journal: Pick<Journal, 'flush' | 'figures'>;
 	readonly leases: () => Pick<Leases, 'readBasis' | 'invalidate' | 'listOutdatedPaths'> | undefined;
 	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable};
@@ -81,6 +85,7 @@ interface TransactionClient {
 /** Runs this node's transactions, and recovers those of other nodes. */
 export class Transactions {
 	readonly #options: TransactionsOptions;
+	readonly #clock: Clock;
 	readonly #volume: TransactionVolume;
 	/** Heartbeats must not wait behind a large file. */
 	readonly #monitor: TransactionVolume;
@@ -92,10 +97,11 @@ export class Transactions {
 	readonly #finishedMs = new Map<string, number>();
 	#nextSearchMs = 0;
 	#lastProblem = '';
-	#stopLoop: () => void = () => undefined;
+	#searchTask: Task | undefined;
 
 	constructor(options: TransactionsOptions) {
 		this.#options = options;
+		this.#clock = options.node.ports;
 		this.#volume = new TransactionVolume(options.node, 'transaction');
 		this.#monitor = new TransactionVolume(options.node, 'barrier');
 		this.#barriers = new Barriers(options);
@@ -106,16 +112,20 @@ export class Transactions {
 		return this.#running.size > 0;
 	}
 
+	/** Starts the recovery. It polls, because worker threads find the barriers; most runs send no request. */
 	start(): void {
-		this.#stopLoop = repeat(this.#options.node.scaleSchedule({intervalMs: HEARTBEAT_MS}), async () =>
-			this.#search().catch((error: unknown) => this.#logProblem(error)),
+		const {node} = this.#options;
+		this.#searchTask = node.tasks.run(
+			'recover interrupted transactions',
+			{atLeastEveryMs: () => node.scaleInterval(HEARTBEAT_MS)},
+			async () => this.#search().catch((error: unknown) => this.#logProblem(error)),
 		);
 	}
 
 	/** Waits briefly for the running transactions. Other nodes recover the rest. */
 	async stop(): Promise<void> {
-		this.#stopLoop();
-		await pollUntil(() => !this.isBusy, {intervalMs: 20, timeoutMs: GRACE_MS});
+		void this.#searchTask?.stop();
+		await pollUntil(() => !this.isBusy, {intervalMs: 20, timeoutMs: GRACE_MS, clock: this.#clock});
 	}
 
 	/**
@@ -168,13 +178,15 @@ export class Transactions {
 	/** Sends heartbeats until disposal. */
 	#claim(id: string): Disposable {
 		const transaction = new TransactionDirectory(this.#monitor, id);
-		const stop = repeat({intervalMs: HEARTBEAT_MS}, async () =>
-			transaction.sendHeartbeat().catch(() => undefined),
+		const task = this.#options.node.tasks.run(
+			'send the heartbeats of a transaction',
+			{atLeastEveryMs: HEARTBEAT_MS},
+			async () => transaction.sendHeartbeat().catch(() => undefined),
 		);
 		this.#running.add(id);
 		return {
 			[Symbol.dispose]: () => {
-				stop();
+				void task.stop();
 				this.#running.delete(id);
 			},
 		};
@@ -275,7 +287,7 @@ export class Transactions {
 				return content === null ? (await history.readFile(path))?.content : describeContent(content);
 			});
 			await atStep?.('commit:rolled-forward');
-			const atMs = monotonicMs();
+			const atMs = this.#options.overlay().leases.now();
 			if (await hasBarrier()) {
 				lost = unplaced.length;
 				await this.#publish(
@@ -292,7 +304,8 @@ export class Transactions {
 		await atStep?.('commit:visible');
 		if (decision !== null)
 			await transaction.remove(decision).catch((error: unknown) => {
-				if (source === undefined && !isRetryable(error)) this.#finishedMs.set(transaction.id, monotonicMs());
+				if (source === undefined && !isRetryable(error))
+					this.#finishedMs.set(transaction.id, this.#clock.now());
 				this.#logProblem(error);
 			});
 		if (lost > 0) {
@@ -325,7 +338,7 @@ export class Transactions {
 		const flushHistory = async (): Promise<boolean> => history.flush();
 		// A full disk must not keep the barrier in place. The records then stay queued.
 		const [isWritten] = await Promise.all(
-			[flushJournal, flushHistory].map(async flush => pollUntil(flush, FLUSH)),
+			[flushJournal, flushHistory].map(async flush => pollUntil(flush, {...FLUSH, clock: this.#clock})),
 		);
 		if (needsScan || journal.figures.dropped !== dropped || isWritten !== true) await leases()?.invalidate();
 		// A node that shows one new file and then loses quorum must know which other files its mirror lacks.
@@ -333,6 +346,7 @@ export class Transactions {
 			Promise.all(listPeers().map(async peer => quiescer.ask(peer, {kind: 'follow'}))),
 			GRACE_MS,
 			() => undefined,
+			this.#clock,
 		);
 	}
 
@@ -343,9 +357,9 @@ export class Transactions {
 
 	async #search(): Promise<void> {
 		const {node, isServer, overlay} = this.#options;
-		const nowMs = monotonicMs();
-		const {barriers} = overlay().leases;
-		const seesBarrier = barriers.scopes.length > 0 && nowMs - barriers.barredAtMs < SEARCH_MS;
+		const nowMs = this.#clock.now();
+		const {barriers, now: sharedNow} = overlay().leases;
+		const seesBarrier = barriers.scopes.length > 0 && sharedNow() - barriers.barredAtMs < SEARCH_MS;
 		const isDue = seesBarrier || this.#watched.size > 0 || (isServer() && nowMs >= this.#nextSearchMs);
 		if (!isDue || node.ports.gate.state !== 'open') return;
 		this.#nextSearchMs = nowMs + SEARCH_MS;
@@ -367,9 +381,9 @@ export class Transactions {
 	async #watch(id: string): Promise<void> {
 		const monitored = new TransactionDirectory(this.#monitor, id);
 		const [heartbeat, seen] = [await monitored.readHeartbeat(), this.#watched.get(id)];
-		if (seen?.heartbeat !== heartbeat) this.#watched.set(id, {heartbeat, sinceMs: monotonicMs()});
-		else if (monotonicMs() - seen.sinceMs >= TAKEOVER_MS) {
-			this.#watched.set(id, {heartbeat, sinceMs: monotonicMs()});
+		if (seen?.heartbeat !== heartbeat) this.#watched.set(id, {heartbeat, sinceMs: this.#clock.now()});
+		else if (this.#clock.now() - seen.sinceMs >= TAKEOVER_MS) {
+			this.#watched.set(id, {heartbeat, sinceMs: this.#clock.now()});
 			await monitored.sendHeartbeat();
 			using _heartbeat = this.#claim(id);
 			await this.#recover(new TransactionDirectory(this.#volume, id));

@@ -7,7 +7,7 @@ import {isErrno, systemError} from '../../system/posix/errno.ts';
 import {type BytePath, assumeBytePath, splitNames} from '../../system/util/byte-path.ts';
 import {groupBy} from '../../system/util/group-by.ts';
 import {type PausePoint} from '../../system/util/pause-point.ts';
-import {retry, unrefClock} from '../../system/util/wait.ts';
+import {retry} from '../../system/util/wait.ts';
 import {displayPath} from '../journal/log.ts';
 import {isRetryable} from '../journal/ports.ts';
 import {statAt, openAt, isGone} from '../mirror/source.ts';
@@ -94,7 +94,7 @@ export class TransactionVolume {
 		};
 		return retry(attempt, error => isRetryable(error) && gate.state !== 'refusing', {
 			...RETRY,
-			clock: unrefClock,
+			clock: this.#node.ports,
 		});
 	}
 
