@@ -19,7 +19,7 @@ import {type SimulatedDaemon} from './simulated-daemon.ts';
 export type PlantedBug = (daemon: SimulatedDaemon, cluster: SimulatedCluster) => void;
 
 /** Replaces a method. `replace` receives the original, bound to its object. */
-const wrap = <K extends string, T extends Record<K, (...args: never[]) => unknown>>(
+export const wrap = <K extends string, T extends Record<K, (...args: never[]) => unknown>>(
 	object: T,
 	method: K,
 	replace: (original: T[K]) => T[K],

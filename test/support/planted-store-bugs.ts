@@ -1,0 +1,56 @@
+/** Bugs that the data plane's schedules must detect. Each removes one protection from the real code. */
+import {rmSync} from 'node:fs';
+import {isBarrier, LEASE_MS} from '../../src/store/lease/protocol.ts';
+import {type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
+import {wrap} from './planted-bugs.ts';
+import {type StoreBug} from './simulated-data-run.ts';
+import {type SimulatedStore} from './simulated-store.ts';
+
+/** Replaces some operations on the writers' directory for one user of the mount. */
+const overrideWriters = (
+	{mount}: SimulatedStore,
+	user: 'lease' | 'barrier',
+	override: (writers: WritersDirectory) => Partial<WritersDirectory>,
+): void => {
+	const backing = mount.backingFor(user);
+	const {writers} = backing;
+	const get = (target: object, name: string | symbol): unknown =>
+		Reflect.get(target, name) ?? Reflect.get(writers, name);
+	Object.assign(backing, {writers: new Proxy(override(writers), {get})});
+};
+
+export const STORE_BUGS = {
+	'the kernel caches a file beyond the end of the lease': ({table}) =>
+		wrap(table, 'check', check => (...args) => {
+			const lease = check(...args);
+			return {...lease, endMs: lease.endMs + LEASE_MS};
+		}),
+	'an announcement sets no new version': store =>
+		overrideWriters(store, 'lease', writers => ({
+			setNewVersion: async needsScan => (needsScan ? writers.setNewVersion(true) : undefined),
+		})),
+	'a writer withdraws before its records are in the journal': ({journal}) => {
+		journal.writePending = async () => Promise.resolve(true);
+	},
+	'the proof does not read the journals': ({journal}) => {
+		journal.readToEnd = async () => Promise.resolve();
+	},
+	"a dead writer's announcement is removed without a scan stamp": store =>
+		overrideWriters(store, 'lease', writers => ({setNewVersion: async () => writers.setNewVersion(false)})),
+	'only a proof reads the scan stamp': ({leases}) =>
+		wrap(leases, 'readBasis', readBasis => async () => ({...(await readBasis()), scanStamp: 1n})),
+	'requests do not wait at a barrier': ({table}) =>
+		wrap(table.barriers, 'recordListing', record => (version, atMs) => record(version, atMs, [])),
+	'a transaction does not wait for the announced writers': store =>
+		overrideWriters(store, 'barrier', writers => ({
+			list: async state => (await writers.list(state)).filter(isBarrier),
+		})),
+	'the mirror does not wait at a barrier': ({barriers}) => {
+		barriers.wait = async () => Promise.resolve();
+	},
+	'a crash loses the decision': ({mount}, volume) =>
+		wrap(mount, 'disconnect', disconnect => () => {
+			disconnect();
+			for (const id of volume.listTransactions()) rmSync(volume.locate(id, 'decision'), {force: true});
+		}),
+} satisfies Record<string, StoreBug>;
