@@ -302,10 +302,7 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 							nodeid,
 							generation,
 							fd =>
-								syncAfter(
-									fd,
-									withClusterLock(ctx, 'xattrs', generation, () => set(fd)) || updateCtime(fd),
-								),
+								syncAfter(fd, withClusterLock(ctx, 'xattrs', generation, () => set(fd)) || updateCtime(fd)),
 							true,
 						),
 					// Not idempotent with XATTR_CREATE or XATTR_REPLACE.
