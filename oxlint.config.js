@@ -94,7 +94,7 @@ const HOMES = {
 /** The files of src/ that may use timers and clocks directly. All others take a `Clock` (ADR-0101). */
 const REAL_TIME = [
 	// The clocks themselves.
-	'system/util/{wait,repeat,steady-clock}.ts',
+	'system/util/{wait,coalescing-clock,steady-clock}.ts',
 	// Worker threads, and the tables that they share.
 	'fuse/{serve,pool}.ts',
 	'overlay/{passthrough,tables,validation}/*.ts',

@@ -5,7 +5,7 @@ import path from 'node:path';
 import test from 'ava';
 import {createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower} from '../../src/store/mirror/follower.ts';
-import {systemClock} from '../../src/system/util/repeat.ts';
+import {systemClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../src/system/util/tasks.ts';
 import {eventually} from '../support/child.ts';
 import {withMount} from '../support/overlay/memory-mount.ts';

@@ -18,7 +18,7 @@ import {type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
 import {Controller} from '../heal/controller.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
-import {systemClock} from '../system/util/repeat.ts';
+import {systemClock} from '../system/util/coalescing-clock.ts';
 import {type Reloader} from '../cluster/api/control-handlers.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../cluster/api/peer-client.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';

@@ -8,7 +8,7 @@ import * as pooled from '../system/posix/pooled.ts';
 import {STATX_SIZE} from '../system/posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
 import {times} from '../system/times.ts';
-import {systemClock} from '../system/util/repeat.ts';
+import {systemClock} from '../system/util/coalescing-clock.ts';
 import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../system/util/wait.ts';
 import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {

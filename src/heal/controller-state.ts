@@ -2,7 +2,7 @@
 import pLimit from 'p-limit';
 import type {BytePath} from '../system/util/byte-path.ts';
 import {type PausePoint} from '../system/util/pause-point.ts';
-import {type CoalescingClock, type RepeatSchedule} from '../system/util/repeat.ts';
+import {type CoalescingClock} from '../system/util/coalescing-clock.ts';
 import {TaskEvent, TaskRunner} from '../system/util/tasks.ts';
 import {HekafsError} from '../system/errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -170,11 +170,6 @@ export class ControllerState {
 	scaleProbeInterval(intervalMs: number): number {
 		const factor = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
 		return this.scaleInterval(intervalMs) * factor;
-	}
-
-	/** Applies `scaleInterval` to a schedule for `repeat`. */
-	scaleSchedule(schedule: RepeatSchedule, beneficiary?: Beneficiary): () => RepeatSchedule {
-		return () => ({...schedule, intervalMs: this.scaleInterval(schedule.intervalMs, beneficiary)});
 	}
 
 	/** See `listConnected`. While nothing is mounted, a trial mount shows the servers, even one that they cannot serve yet. */

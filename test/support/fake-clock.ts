@@ -1,5 +1,5 @@
 /** A manually advanced clock and a seeded random number generator. */
-import {type CoalescingClock} from '../../src/system/util/repeat.ts';
+import {type CoalescingClock} from '../../src/system/util/coalescing-clock.ts';
 
 interface Timer {
 	readonly atMs: number;

@@ -15,7 +15,7 @@ import {errnoName} from '../../src/system/posix/errno.ts';
 import {close} from '../../src/system/posix/files.ts';
 import {STATX, S_IFDIR, getFileType} from '../../src/system/posix/statx.ts';
 import {toBytePath} from '../../src/system/util/byte-path.ts';
-import {systemClock} from '../../src/system/util/repeat.ts';
+import {systemClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../src/system/util/tasks.ts';
 
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';

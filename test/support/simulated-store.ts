@@ -16,7 +16,7 @@ import {type WritersBinder} from '../../src/store/lease/writers-directory.ts';
 import {BarrierWatcher} from '../../src/store/transaction/barrier-watcher.ts';
 import {type TransactionOutcome, Transactions} from '../../src/store/transaction/transactions.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
-import {type CoalescingClock} from '../../src/system/util/repeat.ts';
+import {type CoalescingClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskEvent, type TaskRunner, type TaskSchedule} from '../../src/system/util/tasks.ts';
 import {sleep} from '../../src/system/util/wait.ts';
 import {type SeededRandom} from './fake-clock.ts';

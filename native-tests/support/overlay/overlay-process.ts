@@ -14,7 +14,7 @@ import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type Deadlines} from '../../../src/overlay/deadlines.ts';
 import {mountOverlay} from '../../../src/overlay/overlay.ts';
-import {systemClock} from '../../../src/system/util/repeat.ts';
+import {systemClock} from '../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../src/system/util/tasks.ts';
 
 interface Command {

@@ -14,7 +14,7 @@ import {
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {times} from '../../system/times.ts';
-import {type CoalescingClock} from '../../system/util/repeat.ts';
+import {type CoalescingClock} from '../../system/util/coalescing-clock.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type ReplayEvent, recordToEvents, getEventPaths, coalesceEvents} from './events.ts';
 import {FeedbackLoopFilter} from './loop-filter.ts';

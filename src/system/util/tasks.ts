@@ -3,7 +3,7 @@
  * time.
  */
 import {describeErrorInline} from '../errors.ts';
-import {type CoalescingClock} from './repeat.ts';
+import {type CoalescingClock} from './coalescing-clock.ts';
 
 /** Something that has happened, without details: the jobs that it wakes read the current state themselves. */
 export class TaskEvent {

@@ -7,7 +7,7 @@ import {type ReplayBatch} from '../../../../src/overlay/inotify/replay-process.t
 import {InotifyReplay} from '../../../../src/overlay/inotify/replay.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
 import {setSandboxSpawner} from '../../../../src/system/subprocess/sandbox.ts';
-import {systemClock} from '../../../../src/system/util/repeat.ts';
+import {systemClock} from '../../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';

@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {Activity} from '../../../../src/repair/activity.ts';
 import {AnonymousLinkRenamer} from '../../../../src/repair/brick-health/anonymous-links.ts';
-import {systemClock} from '../../../../src/system/util/repeat.ts';
+import {systemClock} from '../../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {until} from '../../../support/scratch-mirror.ts';
 

@@ -1,25 +1,10 @@
-/**
- * Schedules periodic background work with coalesced timers and a bounded duty cycle, so that it leaves the servers
- * free for clients.
- */
+/** Coalesces the timers of background work, so that an idle process wakes rarely. */
 import {type Clock, realClock} from './wait.ts';
 
 /** Injected so that tests can control time. */
 export interface CoalescingClock extends Clock {
 	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
 	readonly afterCoalesced: Clock['after'];
-}
-
-export interface RepeatSchedule {
-	/** The minimum interval between runs, and the delay before the first. */
-	readonly intervalMs: number;
-	/**
-	 * The largest fraction of the time that the task may take, above 0 and at most 1. The interval after a slow run is
-	 * lengthened accordingly. Default: 1, a fixed interval.
-	 */
-	readonly maxDutyCycle?: number;
-	/** The maximum interval; required with `maxDutyCycle`. */
-	readonly maxIntervalMs?: number;
 }
 
 /** Timers fire at multiples of this. */
@@ -93,47 +78,3 @@ export const setCoalescedTimeout = (ms: number, action: () => void): (() => void
 };
 
 export const systemClock: CoalescingClock = {...realClock, afterCoalesced: setCoalescedTimeout};
-
-/** Returns the interval, in milliseconds, that follows a run of the given duration. */
-export const computeInterval = (
-	{intervalMs, maxDutyCycle = 1, maxIntervalMs = intervalMs}: RepeatSchedule,
-	durationMs: number,
-): number => Math.max(intervalMs, Math.min(maxIntervalMs, durationMs * (1 / maxDutyCycle - 1)));
-
-/**
- * Runs a task repeatedly, never concurrently, until it is stopped.
- * @param schedule If it is a function, it is evaluated after each run.
- * @param task Must not reject.
- * @param waitForWork Resolves when there is work; by default there always is. The task runs `intervalMs` later, or at the
- *   end of the interval after the previous run if that is later.
- * @returns A function that stops the repetition without waiting for a run in progress.
- */
-export const repeat = (
-	schedule: RepeatSchedule | (() => RepeatSchedule),
-	task: () => Promise<void> | void,
-	waitForWork: () => Promise<void> | undefined = () => undefined,
-): (() => void) => {
-	let cancel = (): void => undefined;
-	let isStopped = false;
-	const scheduleNext = async (durationMs: number): Promise<void> => {
-		const sinceMs = performance.now();
-		await waitForWork();
-		if (isStopped) return;
-		const current = typeof schedule === 'function' ? schedule() : schedule;
-		const elapsedMs = performance.now() - sinceMs;
-		cancel = setCoalescedTimeout(
-			Math.max(current.intervalMs, computeInterval(current, durationMs) - elapsedMs),
-			() => void run(),
-		);
-	};
-	const run = async (): Promise<void> => {
-		const startMs = performance.now();
-		await task();
-		await scheduleNext(performance.now() - startMs);
-	};
-	void scheduleNext(0);
-	return () => {
-		isStopped = true;
-		cancel();
-	};
-};
