@@ -12,10 +12,14 @@ const {ENOENT, ESTALE} = Errno;
 
 /** Threads share a slot if their IDs differ by a multiple of this. */
 const THREAD_SLOTS = 1 << 16;
+/** A counter after the threads' slots: the workers that are searching. */
+const SEARCHES = THREAD_SLOTS;
+/** The limit for users other than root, who must not occupy all workers or load the servers. */
+const SEARCHES_MAX = 3;
 
 /** Allocates a word for each client thread: the node ID that its last request has looked up, or 0. */
 export const createLookupBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(THREAD_SLOTS * Int32Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer((SEARCHES + 1) * Int32Array.BYTES_PER_ELEMENT);
 
 /**
  * Stage that finds moved directories again, and answers for removed ones.
@@ -28,8 +32,15 @@ export const withFollowedDirectories = (
 ): FilesystemOps => {
 	const {guard, inodes, resolver, statx} = ctx;
 
-	const find = (nodeid: number): 0 | Errno =>
-		guard.read(generation => resolver.findDirectory(nodeid, generation));
+	const find = ({uid}: Caller, nodeid: number): 0 | Errno => {
+		const isBusy = Atomics.add(lookups, SEARCHES, 1) >= SEARCHES_MAX;
+		try {
+			if (isBusy && uid !== 0) return ESTALE;
+			return guard.read(generation => resolver.findDirectory(nodeid, generation));
+		} finally {
+			Atomics.sub(lookups, SEARCHES, 1);
+		}
+	};
 
 	/**
 	 * @param kind A change is left to the kernel to repeat, because its ESTALE may ask for a new permission check.
@@ -38,7 +49,7 @@ export const withFollowedDirectories = (
 		<A extends readonly unknown[], T>(
 			kind: 'read' | 'change',
 			operation: (caller: Caller, nodeid: number, ...rest: A) => T | Errno,
-			ifRemoved: (nodeid: number) => NoInfer<T> | Errno = () => ENOENT,
+			ifRemoved: (caller: Caller, nodeid: number) => NoInfer<T> | Errno = () => ENOENT,
 		) =>
 		(caller: Caller, nodeid: number, ...rest: A): T | Errno => {
 			const slot = caller.pid % THREAD_SLOTS;
@@ -47,14 +58,18 @@ export const withFollowedDirectories = (
 			lookups[slot] = 0;
 			const result = operation(caller, nodeid, ...rest);
 			if (result !== ESTALE || isInPathWalk || inodes.getType(nodeid) !== S_IFDIR) return result;
-			const found = find(nodeid);
-			if (found === ENOENT) return ifRemoved(nodeid);
+			const found = find(caller, nodeid);
+			if (found === ENOENT) return ifRemoved(caller, nodeid);
 			return found === 0 && kind === 'read' ? operation(caller, nodeid, ...rest) : result;
 		};
 
-	/** The real attributes are lost. These pass the kernel's permission check, so that the call fails with ENOENT. */
-	const statRemoved = (nodeid: number): AttrReply => {
-		statx.fill(0).writeUInt16LE(S_IFDIR | 0o777, STATX.mode);
+	/**
+	 * The real attributes are lost. These let root's call go on and fail with ENOENT. They grant nothing, because a search
+	 * can miss a directory that still exists.
+	 */
+	const statRemoved = ({uid}: Caller, nodeid: number): AttrReply | Errno => {
+		if (uid !== 0) return ESTALE;
+		statx.fill(0).writeUInt16LE(S_IFDIR, STATX.mode);
 		statx.writeBigUInt64LE(ctx.inoOf(nodeid), STATX.ino);
 		return {statx, attrTimeoutMs: 0};
 	};
@@ -66,7 +81,7 @@ export const withFollowedDirectories = (
 			let entry = ops.lookup(caller, parent, name);
 			// oxlint-disable-next-line typescript/no-unnecessary-condition -- the lookup sets the field
 			if (ctx.isParentStale && (isErrno(entry) || entry.nodeid === 0)) {
-				const found = find(parent);
+				const found = find(caller, parent);
 				if (found === 0) entry = ops.lookup(caller, parent, name);
 				else if (found === ENOENT) entry = ENOENT;
 			}
