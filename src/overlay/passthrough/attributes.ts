@@ -281,7 +281,7 @@ export const xattrOperations = (ctx: ThreadContext): XattrOperations => {
 	 */
 	const updateCtime = (fd: number): 0 | Errno => {
 		if (!root.isFuse) return 0;
-		const result = statDescriptor(fd, ctx.statx);
+		const result = statDescriptor(fd, ctx.statx, true);
 		if (isErrno(result)) return result;
 		const atime = {
 			sec: ctx.statx.readBigInt64LE(STATX.atimeSec),
