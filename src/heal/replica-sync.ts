@@ -49,6 +49,7 @@ export const prepareSelfHeal = async (
 ): Promise<void> => {
 	const directory = state?.brick?.directory;
 	if (directory === undefined) return;
+	let isLate = false;
 	const unblock = async ({uuid, address}: Server): Promise<void> => {
 		const findMissing = async (all: readonly string[]): Promise<readonly string[]> => {
 			const missing: string[] = [];
@@ -56,14 +57,15 @@ export const prepareSelfHeal = async (
 				const request = {setId: computeSetId(set), gfids: all.slice(i, i + GFIDS_MAX)};
 				missing.push(...((await ports.peers.replica(uuid, request)).missing ?? []));
 			}
-			return missing;
+			// The heal has begun, and may have written the counters that were read.
+			return isLate ? [] : missing;
 		};
 		await ports.bricks.unblockSymlinks(directory, uuid, findMissing).catch((error: unknown) => {
 			ports.log(`heal: cannot find the symbolic links that ${address} lacks: ${describeErrorInline(error)}`);
 		});
 	};
 	const done = Promise.all(servers.filter(({uuid}) => uuid !== self).map(unblock));
-	await withTimeout(done, times.probeTimeoutMs, () => [], ports);
+	await withTimeout(done, times.probeTimeoutMs, () => (isLate = true), ports);
 };
 
 /** A config server's part in `HealedQuorum`. On other nodes, every method returns at once. Methods throw as `BrickPort` does. */
