@@ -180,10 +180,13 @@ export class Launcher implements Disposable {
 	#restartIdleTimer(): void {
 		clearTimeout(this.#idleTimer);
 		if (this.#idleMs === undefined) return;
+		const delayMs = this.#state.kind === 'falling-asleep' ? MARGIN_MS : this.#idleMs;
 		this.#idleTimer = setTimeout(() => {
+			// A launcher that has woken as an older version ignores the request, and the held ones would wait forever.
+			if (this.#state.kind === 'falling-asleep') this.#child?.kill('SIGKILL');
 			const isIdle = this.#state.kind === 'awake' && this.#pending.size + this.#sandboxed.size === 0;
 			if (isIdle && this.#child !== undefined) this.#send(this.#child, {kind: 'sleep'});
-		}, this.#idleMs).unref();
+		}, delayMs).unref();
 	}
 
 	#start(): ChildProcess {
