@@ -2,20 +2,36 @@
  * Lists a GlusterFS client's brick connections from the kernel's tables. Querying the client sometimes crashed it
  * (ADR-0070).
  */
+import {cstring} from '../system/posix/libc.ts';
 import {listTcpSockets, listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
+import {getxattr} from '../system/posix/xattr.ts';
+
+/** The kernel reports a socket's protocol in this attribute (`sockfs_xattr_get` in net/socket.c). */
+const PROTOCOL_XATTR = cstring('system.sockprotoname');
+const protocol = Buffer.alloc(32);
+
+/** Where there is a syslog daemon, a client keeps a Unix socket, which never appears in the TCP table. */
+const isUnixSocket = (pid: number, fd: number): boolean =>
+	getxattr(cstring(`/proc/${pid}/fd/${fd}`), PROTOCOL_XATTR, protocol) > 0 &&
+	protocol.toString('latin1').startsWith('UNIX');
 
 /** Tracks the connected TCP sockets of one client process. */
 export class ClientSockets {
 	/** A socket counts as connected until it is closed, which avoids rereading the potentially long TCP table. */
 	#connected: ReadonlySet<number> = new Set();
+	readonly #readTable: typeof listTcpSockets;
+
+	constructor(readTable = listTcpSockets) {
+		this.#readTable = readTable;
+	}
 
 	/** Returns the inode numbers of the connected sockets, unique per connection; undefined if the process is gone. */
 	listConnected(pid: number): readonly number[] | undefined {
 		const descriptors = listSocketDescriptors(pid);
 		if (descriptors === undefined) return undefined;
 		const sockets = [...descriptors.keys()];
-		if (sockets.some(inode => !this.#connected.has(inode))) {
-			const established = listTcpSockets(pid).filter(({state}) => state === 'established');
+		if ([...descriptors].some(([inode, fd]) => !this.#connected.has(inode) && !isUnixSocket(pid, fd))) {
+			const established = this.#readTable(pid).filter(({state}) => state === 'established');
 			const all = new Set(established.map(({inode}) => inode));
 			this.#connected = new Set(sockets.filter(inode => all.has(inode) || this.#connected.has(inode)));
 		}
