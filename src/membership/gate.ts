@@ -173,8 +173,12 @@ export class GateReader {
 			this.exit();
 			// Stored as `open`: the lease has run out.
 			const since = this.#readStoredState() === 'open' ? LEASE_UNTIL : SWITCHING_SINCE;
-			if (Atomics.load(this.slots, STARTING) === 1) ownSinceMs ??= this.#now();
-			const remainingMs = ((ownSinceMs ?? Atomics.load(this.slots, since)) + waitMs - this.#now()) | 0;
+			const nowMs = this.#now();
+			const sharedMs =
+				Atomics.load(this.slots, STARTING) === 1 ? 0 : (nowMs - Atomics.load(this.slots, since)) | 0;
+			// A restart of the shared wait must not take this mutation past its deadline.
+			ownSinceMs ??= nowMs;
+			const remainingMs = waitMs - Math.max(sharedMs, (nowMs - ownSinceMs) | 0);
 			if (state === 'refusing' || remainingMs <= 0 || shouldStop?.() === true) return 0;
 			Atomics.wait(this.slots, CHANGES, changes, remainingMs);
 		}
