@@ -32,12 +32,10 @@ export class FullDiskGuard {
 		this.#node = node;
 	}
 
-	/** Starts polling. A full disk harms only writes, so a quiet period slows the polling unless space is already low. */
+	/** Starts polling. A quiet period slows that only with ample space, since it ends after the first remote write. */
 	start(activity: Activity): Task {
-		const getIntervalMs = (): number => {
-			if (this.#hasAmpleSpace) return activity.scaleInterval(AMPLE_INTERVAL_MS);
-			return this.#node.brick.space?.level === 'ok' ? activity.scaleInterval(INTERVAL_MS) : INTERVAL_MS;
-		};
+		const getIntervalMs = (): number =>
+			this.#hasAmpleSpace ? activity.scaleInterval(AMPLE_INTERVAL_MS) : INTERVAL_MS;
 		return this.#node.tasks.run(
 			'measure the disk space',
 			{on: [activity.resumed], atLeastEveryMs: getIntervalMs, pauseMs: limitDutyCycle(1 / 5, 2000)},
