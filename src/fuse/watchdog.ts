@@ -104,8 +104,6 @@ export class Watchdog {
 	#lastBacklogMs = 0;
 	/** The number of requests that were failed with ETIMEDOUT. */
 	overdueAnswered = 0;
-	/** The age of the oldest running request at the last tick, not counting waits for a lock. */
-	longestRunningMs = 0;
 
 	constructor(options: WatchdogOptions) {
 		this.#options = options;
@@ -121,12 +119,9 @@ export class Watchdog {
 		const previousTickMs = this.#tickedAtMs;
 		const nowMs = control.now();
 		this.#tickedAtMs = nowMs;
-		this.longestRunningMs = 0;
 		for (let slot = 0; slot < control.usedSlots; slot++) {
 			const request = control.inFlight(slot);
 			if (request === undefined) continue;
-			if (request.opcode !== OPCODE.SETLKW)
-				this.longestRunningMs = Math.max(this.longestRunningMs, request.runningMs);
 			if (!this.#isOverdue(request.opcode, request.runningMs) || !control.claimReply(request)) continue;
 			this.#timeOut(request.opcode, request.uniqueLow, request.uniqueHigh);
 		}
@@ -144,6 +139,16 @@ export class Watchdog {
 		);
 		this.#resizePool(nowMs, previousTickMs);
 		return this.#dequeueCount === previousCount && !this.#hasRequests ? this.idleTickMs : TICK_MS;
+	}
+
+	/** The age of the oldest running request, not counting waits for a lock. */
+	get longestRunningMs(): number {
+		const {control} = this.#options;
+		const requests = Array.from({length: control.usedSlots}, (_, slot) => control.inFlight(slot));
+		return Math.max(
+			0,
+			...requests.map(each => (each?.opcode === OPCODE.SETLKW ? 0 : (each?.runningMs ?? 0))),
+		);
 	}
 
 	/** Whether no tick is needed until the next request. */
