@@ -6,7 +6,7 @@
 import {isDeepStrictEqual} from 'node:util';
 import createDebug from 'debug';
 import {type GateView} from '../membership/gate.ts';
-import {type NodeUuid} from '../membership/ids.ts';
+import {type NodeUuid, type SetId} from '../membership/ids.ts';
 import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
@@ -78,7 +78,8 @@ export class Controller {
 	#tickAgain = false;
 	#stopping = false;
 	#retryAtMs = 0;
-	#remountBackoffMs = 0;
+	/** The server set whose last mount has failed, and when that may be tried again. */
+	#remount: {readonly setId: SetId; readonly backoffMs: number; readonly atMs: number} | undefined;
 	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#probedAtMs = -Infinity;
 	/** The client's connected sockets at that time. */
@@ -365,7 +366,10 @@ export class Controller {
 			this.#probedAtMs = node.ports.now();
 			this.#probedSockets = sockets;
 			const inodes = this.#decision.health === 'healthy' ? undefined : sockets;
-			const maxAgeMs = node.scaleProbeInterval(isRoutine ? ROUTINE_MARKER_CACHE_MS : MARKER_CACHE_MS);
+			const maxAgeMs = Math.max(
+				node.scaleProbeInterval(MARKER_CACHE_MS),
+				isRoutine ? ROUTINE_MARKER_CACHE_MS : 0,
+			);
 			const probe = await probeMount(mount, maxAgeMs, isRoutine);
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
@@ -483,17 +487,21 @@ export class Controller {
 			node.state === undefined &&
 			isReportedHealthy(clusterView().sets, action.set);
 		const startMs = node.ports.now();
+		const setId = action.kind === 'adopt' ? computeSetId(action.set) : undefined;
+		const failed = this.#remount?.setId === setId ? this.#remount : undefined;
+		if (startMs < (failed?.atMs ?? 0)) return;
 		const run = async (): Promise<void> => runAction(node, action);
 		await this.#whileProbing(isSuspended ? run() : node.runExclusive(0, run).catch(() => undefined));
 		this.#trackServers();
 		if (node.current !== undefined || node.problems.has('mount')) this.#startingUntilMs = -Infinity;
 		this.#awaitsServerCount = (isFollowing || isJoiningHealthy) && !node.ports.overlay.hasLocks();
-		const hasMountFailed = action.kind === 'adopt' && node.problems.has('mount');
-		this.#remountBackoffMs = hasMountFailed
-			? Math.min(REMOUNT_MAX_MS, Math.max(RETRY_MS, 2 * this.#remountBackoffMs))
-			: 0;
+		const backoffMs = Math.min(REMOUNT_MAX_MS, Math.max(RETRY_MS, 2 * (failed?.backoffMs ?? 0)));
+		this.#remount =
+			setId !== undefined && node.problems.has('mount')
+				? {setId, backoffMs, atMs: startMs + backoffMs}
+				: undefined;
 		if (node.problems.has('mount') || node.problems.has('brick'))
-			this.#retryAtMs = Math.max(node.ports.now() + RETRY_MS, startMs + this.#remountBackoffMs);
+			this.#retryAtMs = node.ports.now() + RETRY_MS;
 		else this.#heals.invalidate();
 		this.#updateGate();
 		this.requestTick();
