@@ -66,6 +66,8 @@ export class BrickWithdrawal {
 	 * several servers that withdraw, the last to ask has the consent of a quorum that contains none of them.
 	 */
 	#consents: Map<NodeUuid, number> | undefined;
+	/** The messages that were logged about missing consents, since this server has wanted to withdraw. */
+	readonly #obstacles = new Set<string>();
 	/** The requests in flight, as `kind uuid`. */
 	readonly #inFlight = new Set<string>();
 	/** When the link to each server was measured as sound, since the servers were last healthy. */
@@ -202,18 +204,27 @@ export class BrickWithdrawal {
 		// A change of the server set restarts the bricks itself, and is rolled back if one of them fails.
 		if (this.#findCause(set) === undefined || node.changing || !hasQuorum(set, new Set(others))) {
 			this.#consents = undefined;
+			this.#obstacles.clear();
 			return;
 		}
 		const consents = (this.#consents ??= new Map<NodeUuid, number>());
 		const requestConsent = async (server: NodeUuid): Promise<void> => {
+			if (this.#inFlight.has(`consent ${server}`)) return;
 			const reply = await this.#request(set, server, {kind: 'consent'});
 			if (reply?.consents === true) consents.set(server, node.ports.now());
-			else if (reply !== undefined) consents.delete(server);
+			else this.#logObstacle(set, server, reply === undefined ? 'does not respond' : 'does not consent');
+			if (reply?.consents === false) consents.delete(server);
 			const cause = this.#findCause(set);
 			if (cause === undefined || consents !== this.#consents || node.changing) return;
 			if (this.#isFromQuorum(set, consents)) await this.#withdraw(cause);
 		};
 		await Promise.all(others.map(requestConsent));
+	}
+
+	#logObstacle({servers}: ServerSet, server: NodeUuid, obstacle: string): void {
+		const text = `cannot withdraw the brick: config server ${servers.find(({uuid}) => uuid === server)!.address} ${obstacle}`;
+		if (!this.#obstacles.has(text)) this.#options.node.ports.log(text);
+		this.#obstacles.add(text);
 	}
 
 	async #withdraw(cause: string): Promise<void> {
