@@ -33,6 +33,8 @@ const WATCH_INTERVAL_MS = 200;
 /** What one handle may add to the history, so that a log that pauses between its lines stays cheap. */
 const BYTES_PER_MS = 2;
 const RETRY_MS = 5000;
+/** Far more than can overtake one message. */
+const CLOSES_MAX = 1024;
 
 /** Tracks the handles with unrecorded writes, and records each file once its writer is idle. */
 export class OpenFileRecorder {
@@ -40,6 +42,8 @@ export class OpenFileRecorder {
 	readonly #unrecorded = new Map<number, WrittenFile>();
 	/** By handle: when its file may be read again, as `monotonicMs`. */
 	readonly #dueMs = new Map<number, number>();
+	/** By handle: when it was last closed. Each worker thread has its own channel, so a close can overtake its write. */
+	readonly #closedAtMs = new Map<number, number>();
 	readonly #task: Task;
 
 	constructor(options: OpenFileOptions) {
@@ -64,13 +68,16 @@ export class OpenFileRecorder {
 	}
 
 	/** Call with the changes of each request. */
-	track({changes, uid}: RecordedChanges): void {
+	track({changes, uid, atMs}: RecordedChanges): void {
 		for (const change of changes) {
 			if (change.kind !== 'inode') continue;
-			if (change.opens !== undefined) this.#unrecorded.set(change.opens, {inode: change.inode, uid});
-			if (change.closes === undefined) continue;
-			this.#unrecorded.delete(change.closes);
-			this.#dueMs.delete(change.closes);
+			const {inode, opens, closes} = change;
+			if (opens !== undefined && atMs >= (this.#closedAtMs.get(opens) ?? 0))
+				this.#unrecorded.set(opens, {inode, uid});
+			if (closes === undefined) continue;
+			for (const byHandle of [this.#unrecorded, this.#dueMs, this.#closedAtMs]) byHandle.delete(closes);
+			if (this.#closedAtMs.set(closes, atMs).size > CLOSES_MAX)
+				this.#closedAtMs.delete(this.#closedAtMs.keys().next().value!);
 		}
 		if (this.hasUnrecorded) this.#task.wake();
 	}
