@@ -45,6 +45,18 @@ test('makes mutations wait again after the wait was restarted', t => {
 	t.true(waitedMs() >= 10);
 });
 
+test('a restart of the wait does not extend that of a waiting mutation', t => {
+	const clock = {now: 0};
+	const {gate, reader} = gateAt(clock);
+	gate.set({...open, state: 'switching'});
+	reader.enter(10, () => {
+		clock.now += 4;
+		gate.restartWait();
+		return clock.now > 20;
+	});
+	t.is(clock.now, 12);
+});
+
 test('reports healed only while open', t => {
 	const {gate, reader} = gateAt({now: 0});
 	gate.set(open);
