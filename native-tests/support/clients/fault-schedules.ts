@@ -68,8 +68,8 @@ class FaultRun implements AsyncDisposable {
 	readonly #steps: string[] = [];
 	readonly #startMs = performance.now();
 	#release = 0;
-	/** Whether a server has been out of any node's reach since all nodes were healthy. */
-	#hasMissedChanges = false;
+	/** Whether a reachable server may be unhealed, so that a file's link count can be wrong (docs/reference/FILESYSTEM.md). */
+	#mayMiscountLinks = false;
 
 	constructor(cluster: Cluster, local: string, seed: number) {
 		this.cluster = cluster;
@@ -98,20 +98,20 @@ class FaultRun implements AsyncDisposable {
 	/** Cuts a node from a server, until `Lab.healNet`. */
 	async cut(node: Host, server: Host): Promise<void> {
 		await node.cut(server);
-		this.#hasMissedChanges = true;
+		this.#mayMiscountLinks = true;
 		this.record(`${node.name} is cut from ${server.name}`);
 	}
 
 	async stop(host: Host, how: 'stop' | 'power cut' = 'stop'): Promise<void> {
 		await this.#agents.get(host)?.[Symbol.asyncDispose]();
 		this.#agents.delete(host);
-		this.#hasMissedChanges = true;
 		await (how === 'stop' ? stopHekafsd(this.cluster.daemon(host)) : host.powerOff());
 		this.record(`${how} of ${host.name}`);
 	}
 
 	/** Starts a node, and waits until every running node is connected to every running server. No heal is awaited. */
 	async start(host: Host): Promise<void> {
+		this.#mayMiscountLinks = true;
 		await (host.isOn() ? this.cluster.start(host) : this.cluster.boot(host));
 		this.#startAgent(host);
 		const down = this.cluster.lab.hosts.slice(0, 3).filter(each => !this.#agents.has(each));
@@ -158,7 +158,7 @@ class FaultRun implements AsyncDisposable {
 	async verify(): Promise<void> {
 		const {hosts} = this.cluster.lab;
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
-		this.#hasMissedChanges = false;
+		this.#mayMiscountLinks = false;
 		this.record('all nodes are healthy');
 		assert.equal(new Set(await this.#compareTrees(hosts)).size, 1, 'the nodes show different trees');
 		await this.cluster.waitForIdenticalBricks(hosts.slice(0, 3));
@@ -171,14 +171,6 @@ class FaultRun implements AsyncDisposable {
 	async [Symbol.asyncDispose](): Promise<void> {
 		const agents = [this.#reference, ...this.#agents.values()];
 		await Promise.all(agents.map(async agent => agent[Symbol.asyncDispose]()));
-	}
-
-	/**
-	 * Whether a connected server may be unhealed, so that a file's link count can be wrong (docs/reference/FILESYSTEM.md).
-	 * While a server is down, the others are healed before any write (invariant P20).
-	 */
-	get #mayMiscountLinks(): boolean {
-		return this.#hasMissedChanges && this.cluster.lab.hosts.slice(0, 3).every(host => this.#agents.has(host));
 	}
 
 	#startAgent(host: Host): void {
