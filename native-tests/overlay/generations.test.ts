@@ -66,7 +66,7 @@ test.serial(
 					);
 					const running = directories.map(async (directory, i) =>
 						ok(`cd $M/${directory}; touch $B/../ready${i}; until test -e $B/../go; do sleep 0.05; done
-					{ cat f && ls && mkdir new || { mkdir new; stat -c %a .; }; } 2>&1`),
+					{ cat f && ls && mkdir new || mkdir new || stat -c %a .; } 2>&1`),
 					);
 					await ok(`until test $(ls $B/.. | grep -c ready) = ${directories.length}; do sleep 0.05; done`);
 					await send({do: 'switch'});
