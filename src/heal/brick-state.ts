@@ -72,7 +72,7 @@ export class BrickState {
 		if (this.mayRun || !this.#problems.has('brick')) this.#setProblem(reason);
 	}
 
-	/** Clears the problem of a brick that has stopped for good. */
+	/** Clears the problem of a brick that has stopped permanently. */
 	recordRemoval(): void {
 		this.#setProblem(undefined);
 	}

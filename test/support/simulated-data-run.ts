@@ -68,7 +68,7 @@ export class DataPlaneRun implements StoreWorld {
 	/** The versions that a call has returned, and those whose transaction a read has shown. */
 	readonly #returned = new VersionFloor();
 	readonly #revealed = new VersionFloor();
-	/** The transactions whose client was told that nothing was changed. */
+	/** The transactions that were reported to their client as not applied. */
 	readonly #refused = new Set<PlannedCommit>();
 	/** A node has one fault at a time. */
 	readonly #faulty = new Set<NodeUuid>();

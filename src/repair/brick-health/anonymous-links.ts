@@ -77,7 +77,7 @@ export class AnonymousLinkRenamer {
 		return [watching, renaming];
 	}
 
-	/** Removes the watches for good. */
+	/** Removes the watches permanently. */
 	close(): void {
 		this.#isClosed = true;
 		this.#unwatch();
