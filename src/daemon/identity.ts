@@ -16,6 +16,7 @@ import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatServers} from '../membership/reasons.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {run} from '../system/subprocess/command.ts';
+import {times} from '../system/times.ts';
 import {type TaskRunner} from '../system/util/tasks.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {type AddressFamily, readAddressFamily} from '../gluster/address-family.ts';
@@ -24,7 +25,7 @@ import {type AddressFamily, readAddressFamily} from '../gluster/address-family.t
 const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];
 const UUID_TIMEOUT_MS = 5000;
 /** On a member, a check is one system call, and shares its wake-up with the control loop. */
-const POLL_MS = 3000;
+const POLL_MS = times.idleProbeMs;
 
 type IdentitySources = Pick<DaemonConfig, 'backend' | 'glusterdDir' | 'state'>;
 

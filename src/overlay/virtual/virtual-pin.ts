@@ -7,11 +7,12 @@ import {findConnectionNumber} from '../../fuse/device.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
+import {times} from '../../system/times.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 /** How often to check that the overlay is still mounted. The kernel sends no request for a lazy unmount. */
-const MOUNT_CHECK_MS = 3000;
+const MOUNT_CHECK_MS = times.idleProbeMs;
 
 /** Holds the descriptor until `release` is called or the overlay is unmounted. */
 export class VirtualPin {

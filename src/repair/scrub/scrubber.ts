@@ -16,6 +16,7 @@ import {describeScrubResult, type ScrubResult} from '../../membership/scrub-resu
 import {computeSetId, hasQuorum, isSameSet, type ServerSet} from '../../membership/server-set.ts';
 import {type RepairSchedule} from '../split-brain/repair-schedule.ts';
 import {run} from '../../system/subprocess/command.ts';
+import {times} from '../../system/times.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
@@ -30,7 +31,7 @@ import {ScrubState} from './scrub-state.ts';
 
 const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`, import.meta.url));
 /** A tick only evaluates known state. */
-const INTERVAL_MS = 6000;
+const INTERVAL_MS = 2 * times.idleProbeMs;
 /** Limits the scrubs that a flapping server causes. */
 const getPauseMs = limitDutyCycle(1 / 10, 60_000);
 /** The interval after a scrub that failed or left differences. */
