@@ -127,6 +127,8 @@ const BY_DESCRIPTOR = ['write', 'ftruncate', 'fsync', 'fallocate'];
 const CALLS = [...CREATING_CALLS, ...BY_NAME, ...BY_DESCRIPTOR];
 const CLIENT_PROGRAM = join(repositoryPath, 'native-tests/support/clients/denied.py');
 const LONG_MS = 600_000;
+/** The creating calls wait at the gate while the fault is set up. All calls then retry for this long, so it is not LONG_MS. */
+const WRITE_WAIT_MS = 20_000;
 
 const createFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>
 	overlay.ok(`for call in ${calls.join(' ')}; do echo kept >$B/$call/f; done`);
@@ -162,7 +164,7 @@ nativeTest(
 			await Promise.race([once(client.child.stdout!, 'data'), client.result]);
 
 			// The creating calls find their names free and wait at the write gate. Meanwhile another node creates the files.
-			await overlay.send({do: 'hold'});
+			await overlay.send({do: 'switch'});
 			const {absentReplies} = await overlay.stats();
 			client.child.kill('SIGUSR1');
 			await waitFor(
@@ -195,6 +197,6 @@ nativeTest(
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable.size, 1);
 		};
-		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: 4000, deadlines: {writesMs: LONG_MS}});
+		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: WRITE_WAIT_MS, deadlines: {writesMs: LONG_MS}});
 	},
 );

@@ -30,12 +30,7 @@ if (mountpoint === undefined || backing === undefined)
 	throw new Error('usage: MOUNTPOINT BACKING [WRITE-WAIT-MS [DEADLINES]]');
 
 const gate = new Gate();
-/** Whether mutations wait at a `switching` gate without a limit. */
-let isHolding = false;
-const leaseTimer = setInterval(() => {
-	gate.renew();
-	if (isHolding) gate.restartWait();
-}, 500);
+const leaseTimer = setInterval(() => gate.renew(), 500);
 const words: string[] = [];
 const problems: string[] = [];
 let generation = 1;
@@ -71,9 +66,7 @@ const execute = async (command: Command): Promise<unknown> => {
 			setGate('refusing');
 			return;
 		}
-		case 'switch':
-		case 'hold': {
-			isHolding = command.do === 'hold';
+		case 'switch': {
 			setGate('switching');
 			return;
 		}
