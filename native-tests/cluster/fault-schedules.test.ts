@@ -5,7 +5,8 @@ import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize, HEAL_WAIT} from '../support/size.ts';
 
 const NEEDS = [...LAB, 'gluster', 'rsync'] as const;
-const ROUNDS = bySize({small: 1, full: 20});
+/** Per schedule. A round takes about a minute. */
+const ROUNDS = bySize({small: 1, full: 5});
 const fourNodes = sharedCluster(4, 3, {env: HEAL_WAIT});
 
 for (const [declare, schedule] of [
