@@ -49,6 +49,7 @@ nativeTest(NEEDS, 'hekafsd and ps respond while glusterfs is stopped', async t =
 		`mkdir -p /etc/hekafs.d && echo "export const paths = ['*.conf']; export default () => true" >/etc/hekafs.d/any.js`,
 	);
 	const longest = await measureSlowest(12_000);
+	t.notRegex(await h1.readFile(`${SENTINELS}/reason`), /^reading-mirror/m, 'the node still has quorum');
 	process.kill(client!.outsidePid, 'SIGCONT');
 	t.is(h1.processes('/etc/hekafs.d/any.js').length, 1, 'the validator runs');
 	t.log(longest, 'baseline:', baseline);

@@ -1,6 +1,8 @@
 /** When a server dies or is partitioned, writers on the other nodes at most pause, and no write is lost. */
 import {type ExecutionContext} from 'ava';
-import {type Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {type Cluster, ROOT, SENTINELS, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runWriters, waitForProgress} from '../support/clients/run-writers.ts';
@@ -101,3 +103,26 @@ nativeTest(
 		t.false(await h1.exists(`${ROOT}/alone`));
 	},
 );
+
+nativeTest(NEEDS, 'a hung server sends no reads to the mirror, unless the quorum needs it', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	const hangBrick = (host: Host): Disposable => {
+		const {pid} = host.processes('--process-name brick')[0]!;
+		host.stop(pid);
+		return {[Symbol.dispose]: () => host.cont(pid)};
+	};
+	await h1.shell(`echo before >${ROOT}/hung`);
+	await readUntilMirrorServes(h1, async () => h1.readFile(`${ROOT}/hung`));
+	using _third = hangBrick(h3);
+	// Further requests restart the client's ping timer, so it waits for the server as long as it can.
+	const codes = await h1.shell(`until test -e ${SENTINELS}/degraded; do
+			cut -f1 ${SENTINELS}/reason; cat ${ROOT}/hung >/dev/null & sleep 0.25
+		done; wait`);
+	t.regex(codes, /^mount-unresponsive$/m);
+	t.notRegex(codes, /^reading-mirror$/m);
+
+	using _second = hangBrick(h2);
+	await waitForReasonLine(h1, 'reading-mirror');
+	t.is(await h1.readFile(`${ROOT}/hung`), 'before\n');
+});

@@ -1,5 +1,5 @@
 /** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
-import {Cluster, runHfsConfig, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -54,8 +54,6 @@ nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', 
 	await waitFor(() => /rolled back to 20/.test(cluster.readDaemonOutput(h2)), {
 		what: 'h2 logs the rollback',
 	});
-	// If the first mount takes longer than `times.startGraceMs`, reads come from the mirror, which was restored too.
-	await waitForSentinel(h2, 'writable', true);
 	t.is(await h2.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back brick is not read');
 	await waitFor(async () => (await fetchStatus(h1)).set?.epoch === hosts.length + 2, {
 		intervalMs: 500,

@@ -35,7 +35,7 @@ export interface ClusterView {
 	/** The `brick-down` reason of each server that reports one. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 	/** One reason for each other server that reports a failing disk although its brick is in service. */
-	readonly failingDisks?: readonly Reason[];
+	readonly failingDisks?: ReadonlyMap<NodeUuid, Reason>;
 	/** The other servers that report their disks as within the reserve. */
 	readonly fullServers?: readonly NodeUuid[];
 	/** The address at which each other server's hekafsd responded to its latest poll. */

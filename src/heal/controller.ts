@@ -419,11 +419,11 @@ export class Controller {
 	#updateGate(): void {
 		const {node, onDecision, clusterView} = this.#options;
 		// Recording it as a mount problem sends reads to the mirror at once.
-		const {notJoined} = clusterView();
+		const {notJoined, failingDisks} = clusterView();
 		if (notJoined !== undefined) node.setMountProblem(notJoined);
 		else if (node.problems.get('mount') === this.#reportedNotJoined) node.setMountProblem(undefined);
 		this.#reportedNotJoined = notJoined;
-		this.#readSource.choose();
+		this.#readSource.choose(this.#expectsFirstMount, failingDisks);
 		this.#trackServers();
 		this.quorum.observe(this.#heals.current);
 		const wasAgreed = this.#decision.verdict === 'agreed';
@@ -554,6 +554,7 @@ export class Controller {
 		const {trialProbe} = node.mount;
 		if (current !== undefined || state === undefined || node.ports.now() >= this.#startingUntilMs)
 			return false;
+		if (this.notJoined !== undefined) return false;
 		const own = localServerUuid(node);
 		if (trialProbe?.kind === 'failed') return mayHaveQuorum(trialProbe, own);
 		// A new mount is unresponsive while it waits for a server that is down, so only the polls show the others.
@@ -598,7 +599,7 @@ export class Controller {
 					? [reasonFor.brickLost('this node has no record of the brick directory')]
 					: []),
 				...node.problems.values(),
-				...(clusterView().failingDisks ?? []),
+				...(clusterView().failingDisks?.values() ?? []),
 				...(clusterView().machineProblems ?? []),
 			],
 			movedServers: clusterView().movedServers,

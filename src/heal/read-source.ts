@@ -1,7 +1,12 @@
-/** Chooses the source of reads: the current mount or, while that is unavailable, this node's mirror (invariant P4). */
+/**
+ * Chooses the source of reads: the current mount, or this node's mirror (invariant P4). The mirror can lack other nodes'
+ * changes, and the path of a write is looked up there too. So it needs evidence that the node has no quorum, and a
+ * mount that is only slow is no such evidence (invariant P12).
+ */
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
+import {type ClusterView} from './cluster-view.ts';
 import {type ProblemSetter} from './problems.ts';
 import {type ProbeResult, isTransientFailure} from './probe.ts';
 import {type ControllerState} from './controller-state.ts';
@@ -20,6 +25,10 @@ export interface ReadSourceInput {
 	readonly switching: boolean;
 	/** Time since this node started. */
 	readonly runningForMs: number;
+	/** Whether the first mount is in progress, and nothing shows that a quorum is unreachable. */
+	readonly expectsFirstMount: boolean;
+	/** Whether the mounted servers whose disks work form a quorum. */
+	readonly hasDiskQuorum: boolean;
 	/** Whether mounting has failed. */
 	readonly mountFailed: boolean;
 	/** Time since a write succeeded through the supposedly unresponsive mount; undefined if never. */
@@ -33,15 +42,25 @@ export interface ReadSourceInput {
 /** Chooses the source of reads. Pure. */
 export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => {
 	const {probe, switching, runningForMs, mountFailed, respondedMsAgo = Infinity} = input;
-	if (probe === undefined) return mountFailed || runningForMs >= times.startGraceMs ? 'mirror' : 'mount';
+	const hasWaited = input.unresponsiveForMs >= times.staleMirrorWaitMs;
+	if (probe === undefined) {
+		if (input.expectsFirstMount) return 'mount';
+		return mountFailed || runningForMs >= times.startGraceMs ? 'mirror' : 'mount';
+	}
 	switch (probe.kind) {
 		case 'local':
 			return 'mount';
 		case 'silent':
-			if (respondedMsAgo < RECENT_SUCCESS_MS) return 'mount';
-			return input.unresponsiveForMs < times.staleMirrorWaitMs ? 'mount' : 'mirror';
+			// The client drops hung servers and then responds or fails, and a hung client is replaced. But a brick whose
+			// disk stalls still answers pings, and is withdrawn only if the others have a quorum.
+			if (respondedMsAgo < RECENT_SUCCESS_MS || !hasWaited) return 'mount';
+			return input.hasDiskQuorum && !mountFailed ? 'mount' : 'mirror';
 		case 'failed':
-			if (switching) return input.unresponsiveForMs < times.staleMirrorWaitMs ? 'mount' : 'mirror';
+			if (hasWaited && mountFailed) return 'mirror';
+			if (switching && !hasWaited) return 'mount';
+			// The client can fail once as it drops a hung server (GLUSTER.md G6).
+			if (hasQuorum(probe.set, probe.reachable))
+				return input.unresponsiveForMs < times.unresponsiveGraceMs ? 'mount' : 'mirror';
 			return isTransientFailure(probe, input.unresponsiveForMs, input.ownServer) ? 'mount' : 'mirror';
 		case 'seen':
 			return hasQuorum(probe.view.mounted, probe.view.up) ? 'mount' : 'mirror';
@@ -69,14 +88,21 @@ export class ReadSourceSelector {
 	/**
 	 * Chooses the source. Call before setting the write gate: when it opens, reads and writes must use the same
 	 * generation.
+	 * @param expectsFirstMount See `ReadSourceInput`.
+	 * @param failingDisks See `ClusterView`.
 	 */
-	choose(): void {
-		const {current, probe, ports, problems, switching, mount} = this.#node;
+	choose(expectsFirstMount: boolean, failingDisks: ClusterView['failingDisks']): void {
+		const {self, current, probe, ports, problems, switching, mount} = this.#node;
 		const {mirror, problem} = ports.overlay.mirrorState();
+		const withDisks = (current?.set?.servers ?? [])
+			.map(({uuid}) => uuid)
+			.filter(uuid => (uuid === self ? !problems.has('disk') : failingDisks?.has(uuid) !== true));
 		this.#source = chooseReadSource({
 			probe: current === undefined ? undefined : probe,
 			switching: switching.why !== undefined,
 			runningForMs: ports.now() - this.#startedAtMs,
+			expectsFirstMount,
+			hasDiskQuorum: current?.set !== undefined && hasQuorum(current.set, new Set(withDisks)),
 			mountFailed: problems.has('mount'),
 			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
 			unresponsiveForMs: ports.now() - mount.respondedAtMs,

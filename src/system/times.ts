@@ -38,24 +38,22 @@ export const times = {
 	idleProbeMs: IDLE_FACTOR * tickMs,
 	/** An open gate reads as `switching` after this long without renewal. */
 	gateLeaseMs: 5000,
-	/** Writers wait this long for a mount that is unresponsive, or that fails although a quorum is reachable. */
+	/** Writers wait this long for an unresponsive mount, and all calls for one that fails although a quorum is reachable. */
 	unresponsiveGraceMs,
 	/** A mount that is unresponsive this long is replaced, and a brick that stays disconnected is restarted. */
 	stuckMs,
 	/** The timeout for verifying a new mount, whose bricks may be restarting. */
 	verifyMountMs: firstConnectMs + stuckMs,
 	/**
-	 * How long reads wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
-	 * GlusterFS 10.3 fails the whole mount for up to 1.5 s ("no read subvols for /"), and a client that has lost its only
-	 * brick has to reconnect.
+	 * How long a failure of the mount counts as transient. When a brick returns during writes, GlusterFS 10.3 fails the
+	 * whole mount for up to 1.5 s ("no read subvols for /"), and a client that has lost its only brick has to reconnect.
 	 */
 	failureGraceMs: reconnectMs + probeTimeoutMs,
-	/** How long reads wait for the first mount. It usually comes within this time, and the mirror may be stale. */
+	/** How long reads wait for the first mount even if no quorum is reachable, since the servers may be starting too. */
 	startGraceMs: 5000,
 	/**
-	 * How long reads wait for an unavailable mount that may still have a quorum: until the client has dropped a lost host
-	 * and a probe has shown that. A server set change takes about as long. The mirror can lack other nodes' changes, and
-	 * the path of a write is looked up there too.
+	 * The shortest wait of reads for an unresponsive mount: until the client has dropped a lost host and a probe has shown
+	 * that. The bricks are stopped for about as long in a server set change.
 	 */
 	staleMirrorWaitMs: lostHostMs + probeTimeoutMs + tickMs,
 } as const;
@@ -88,11 +86,11 @@ export const checkTimeouts = ({writeWaitMs, deadlineMs, deadlines}: Timeouts): r
 			hungServerMs + tickMs,
 			writesFail,
 		),
-		// The switch to the mirror follows the first probe that ends after the wait.
+		// The switch to the mirror follows the first probe after the client has dropped the servers.
 		...check(
 			readsMs === undefined ? '--deadline' : '--read-deadline',
 			readsMs ?? deadlineMs,
-			times.staleMirrorWaitMs + probeTimeoutMs + tickMs,
+			hungServerMs + tickMs,
 			'reads may not continue from the mirror in time when quorum is lost (guarantee P4)',
 		),
 	];

@@ -113,7 +113,7 @@ test('a record voids no blame that a server has gained after its return', async 
 });
 
 for (const hasQuorum of [true, false])
-	test(`during a slow first mount, reads use the mirror and writes ${hasQuorum ? 'wait for a reachable quorum' : 'are refused without quorum'}`, async t => {
+	test(`during a slow first mount, ${hasQuorum ? 'reads and writes wait for a reachable quorum' : 'reads use the mirror and writes are refused without quorum'}`, async t => {
 		const run = await leaveUnhealed(({cluster}) => {
 			if (!hasQuorum) cluster.powerOff(2);
 		});
@@ -127,7 +127,7 @@ for (const hasQuorum of [true, false])
 		let usesMirror = false;
 		Object.assign(overlay, {serveMirror: () => (usesMirror = true)});
 		await run.advance(1.9 * times.startGraceMs);
-		t.true(usesMirror);
+		t.is(usesMirror, !hasQuorum);
 		t.is(daemon.gate.state, hasQuorum ? 'switching' : 'refusing');
 		let waits = false;
 		daemon.gate.enter(times.tickMs, () => (waits = true));

@@ -12,6 +12,8 @@ const input: ReadSourceInput = {
 	probe: undefined,
 	switching: false,
 	runningForMs: LATE_MS,
+	expectsFirstMount: false,
+	hasDiskQuorum: true,
 	mountFailed: false,
 	respondedMsAgo: undefined,
 	unresponsiveForMs: 2000,
@@ -27,19 +29,22 @@ test('falls back to the mirror for an unavailable mount, after a bounded wait du
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: times.staleMirrorWaitMs};
+	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: LATE_MS, hasDiskQuorum: false};
 	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
 	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
 	t.is(chooseReadSource({...answered, probe: NO_QUORUM}), 'mirror');
 });
 
-test('waits for a mount that may still have a quorum', t => {
-	t.is(chooseReadSource({...input, probe: {kind: 'silent'}}), 'mount');
-	t.is(
-		chooseReadSource({...input, unresponsiveForMs: times.staleMirrorWaitMs, probe: {kind: 'silent'}}),
-		'mirror',
-	);
-	// A failing mount is waited for only if the failure is usually transient.
+test('leaves an unresponsive mount only if too many disks fail, or no other mount can be made', t => {
+	const silent = {...input, probe: {kind: 'silent'}, unresponsiveForMs: LATE_MS} as const;
+	t.is(chooseReadSource(silent), 'mount');
+	for (const evidence of [{hasDiskQuorum: false}, {mountFailed: true}]) {
+		t.is(chooseReadSource({...silent, ...evidence}), 'mirror');
+		t.is(chooseReadSource({...silent, ...evidence, unresponsiveForMs: times.probeTimeoutMs}), 'mount');
+	}
+});
+
+test('waits for a failing mount that may still have a quorum', t => {
 	const failed = {
 		kind: 'failed',
 		problem: 'ENOTCONN',
@@ -52,11 +57,17 @@ test('waits for a mount that may still have a quorum', t => {
 		chooseReadSource({...input, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
 		'mount',
 	);
-	t.is(chooseReadSource({...input, unresponsiveForMs: times.failureGraceMs, probe: failed}), 'mirror');
+	const afterHungServer = {...input, unresponsiveForMs: 2 * times.pingTimeoutMs, probe: failed};
+	t.is(chooseReadSource(afterHungServer), 'mount');
+	t.is(chooseReadSource({...afterHungServer, switching: true}), 'mount');
+	t.is(chooseReadSource({...afterHungServer, mountFailed: true}), 'mirror');
+	t.is(chooseReadSource({...afterHungServer, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}), 'mirror');
+	t.is(chooseReadSource({...input, unresponsiveForMs: times.unresponsiveGraceMs, probe: failed}), 'mirror');
 });
 
-test('uses the mirror at startup once mounting fails or takes several seconds', t => {
+test('uses the mirror at startup once mounting fails or no quorum has been reachable for several seconds', t => {
 	t.is(chooseReadSource({...input, probe: undefined, runningForMs: 100}), 'mount');
 	t.is(chooseReadSource({...input, probe: undefined, runningForMs: 100, mountFailed: true}), 'mirror');
 	t.is(chooseReadSource({...input, probe: undefined}), 'mirror');
+	t.is(chooseReadSource({...input, probe: undefined, expectsFirstMount: true, mountFailed: true}), 'mount');
 });
