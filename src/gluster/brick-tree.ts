@@ -1,6 +1,6 @@
 /** Reads a brick directly from disk: its directory tree, and GlusterFS' indices of files that may need healing. */
 import {type BigIntStats, type Dirent} from 'node:fs';
-import {lstat, readdir} from 'node:fs/promises';
+import {lstat, opendir, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {DEPTH_MAX} from '../system/backing/beneath.ts';
@@ -186,6 +186,16 @@ export const readIndex = async function* (
 		const file = await resolveGfid(directory, gfid);
 		if (file !== undefined) yield file;
 	}
+};
+
+/**
+ * Whether the index of pending heals has an entry. Reads only the start of the index.
+ * @throws The system error if the brick has no index.
+ */
+export const hasPendingHeals = async (directory: string): Promise<boolean> => {
+	for await (const {name} of await opendir(join(directory, INDICES_DIRECTORY, 'xattrop')))
+		if (GFID.test(name)) return true;
+	return false;
 };
 
 /**

@@ -75,6 +75,8 @@ export class ControllerState {
 	readonly tasks: TaskRunner;
 	/** Emitted after the controller has changed the gate's state, generation or flags. */
 	readonly gateChanged = new TaskEvent();
+	/** Emitted when the local brick has no more pending heals, or another node has counted none. Only a count proves it. */
+	readonly healMayHaveEnded = new TaskEvent();
 	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: SwitchoverTracker;
 	readonly coordination: Coordination;

@@ -19,7 +19,7 @@ import {type HealSummary} from './ports.ts';
 import {chooseAction, type ReconcileAction, runAction} from './reconcile.ts';
 import {decideGate, type ControllerDecision, type ObservedState} from './decide.ts';
 import {HealedQuorum} from './healed-quorum.ts';
-import {HealCounter, type UnblamedRepair, NO_HEALS} from './heal-counter.ts';
+import {CONFIRMING_MS, HealCounter, type UnblamedRepair, NO_HEALS, watchHealIndex} from './heal-counter.ts';
 import {
 	isReportedHealthy,
 	type ClusterView,
@@ -115,6 +115,11 @@ export class Controller {
 			this.#sockets = undefined;
 			this.#updateGate();
 		});
+		options.node.healMayHaveEnded.subscribe(() => {
+			this.#heals.expectEnd();
+			void this.#countHeals();
+		});
+		watchHealIndex(options.node);
 		this.#decision = decideGate(this.#observeState());
 	}
 
@@ -529,6 +534,7 @@ export class Controller {
 			trustsServers && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
 		const changed = await this.#heals.countIfDue(() => ports.now(), set, count);
 		if (changed) this.requestTick();
+		if (this.#heals.isConfirming) ports.after(CONFIRMING_MS + TIMER_EARLY_MS, () => void this.#countHeals());
 	}
 
 	/** Whether this node is connected to all servers of the set, and they report it as healthy. */

@@ -35,7 +35,7 @@ import {
 import {ClientLog} from '../gluster/client-log.ts';
 import {ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
-import {isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
+import {hasPendingHeals, isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
@@ -457,6 +457,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async isIndexEmpty(directory: string): Promise<boolean> {
 		return isIndexEmpty(directory).catch(() => false);
 	}
+
+	readonly hasPendingHeals = hasPendingHeals;
 
 	async hasDirtyEntries(directory: string): Promise<boolean> {
 		return this.dirtyFlags.hasSuspects(directory);

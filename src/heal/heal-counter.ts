@@ -2,15 +2,20 @@
  * Maintains the count of pending heals. A count costs a process and slows healing, because it locks each pending
  * entry. A write in progress also shows as pending for a moment. So heals are counted right after an event, until two
  * consecutive counts are zero, and rarely otherwise.
+ *
+ * One count of zero proves nothing. glfsheal lists an index and then examines the entries, and the heal of a directory
+ * meanwhile replaces its entry by entries for its files.
  */
 import {type ServerSet} from '../membership/server-set.ts';
+import {type ControllerState} from './controller-state.ts';
+import {localServerUuid} from './local-brick.ts';
 import {type HealSummary} from './ports.ts';
 import {times} from '../system/times.ts';
 
-/** Minimum interval while heals are pending. The self-heal daemon sweeps as often. */
+/** Minimum interval while heals are pending, unless they may have ended. The self-heal daemon sweeps as often. */
 const BUSY_INTERVAL_MS = 1000;
 /** Interval between two counts of zero, when there is no healing to slow down. */
-const CONFIRMING_MS = 250;
+export const CONFIRMING_MS = 250;
 /** Counting takes at most 1/N of the time. */
 const COUNTING_SHARE = 4;
 /** Maximum interval while heals are pending. */
@@ -42,6 +47,23 @@ export const NO_HEALS: HealSummary = {pending: 0, splitBrain: 0, unreachable: 0}
 export const isClean = ({pending, splitBrain, unreachable}: HealSummary): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
+/** Starts a task that emits `ControllerState.healMayHaveEnded` when the local brick's index of pending heals becomes empty. */
+export const watchHealIndex = (node: ControllerState): void => {
+	const {bricks, gate} = node.ports;
+	const findUnhealedBrick = (): string | undefined =>
+		gate.view().unhealed && !node.changing && localServerUuid(node) !== undefined
+			? node.state?.brick?.directory
+			: undefined;
+	const atLeastEveryMs = (): number => (findUnhealedBrick() === undefined ? Infinity : times.busyTickMs / 2);
+	let hadPending = false;
+	node.tasks.run('watch the index of pending heals', {on: [node.gateChanged], atLeastEveryMs}, async () => {
+		const directory = findUnhealedBrick();
+		const hasPending = directory !== undefined && (await bricks.hasPendingHeals(directory));
+		if (hadPending && !hasPending) node.healMayHaveEnded.emit();
+		hadPending = hasPending;
+	});
+};
+
 /** Schedules the counting of pending heals and debounces the results. */
 export class HealCounter {
 	/** The last count that began after the last invalidation. */
@@ -55,6 +77,10 @@ export class HealCounter {
 	#nonZeros = 0;
 	#running = false;
 	#invalidations = 0;
+	/** Whether the last count found heals pending on servers that are all reachable. */
+	#isHealing = false;
+	/** Whether the heal may have ended since the last count began. */
+	#mayHaveEnded = false;
 	/** The debounced result; undefined while unknown. */
 	#result: HealSummary | undefined;
 	#isOutdated = false;
@@ -99,6 +125,16 @@ export class HealCounter {
 		this.#nextAtMs = 0;
 	}
 
+	/** Ends the pause after a count that found a heal in progress. That includes a running count, whose result may be outdated. */
+	expectEnd(): void {
+		this.#mayHaveEnded = true;
+	}
+
+	/** Whether a count of zero is waiting for the second one, which is due after `CONFIRMING_MS`. */
+	get isConfirming(): boolean {
+		return !this.#running && this.#zeros > 0 && this.#zeros < AGREEING_COUNTS && this.#result?.pending !== 0;
+	}
+
 	/** The debounced result; undefined while unknown. */
 	get heals(): HealSummary | undefined {
 		return this.#result;
@@ -137,11 +173,15 @@ export class HealCounter {
 		count: (set: ServerSet) => Promise<HealSummary>,
 	): Promise<boolean> {
 		const startMs = now();
-		if (this.#running || startMs < this.#nextAtMs) return false;
+		const isDue = startMs >= this.#nextAtMs || (this.#isHealing && this.#mayHaveEnded);
+		if (this.#running || !isDue) return false;
 		this.#running = true;
+		this.#isHealing = this.#mayHaveEnded = false;
 		const invalidations = this.#invalidations;
 		try {
 			const counted = await count(set);
+			// A clean result changes only after the full pause, which a write in progress does not outlast.
+			this.#isHealing = counted.pending > 0 && counted.unreachable === 0 && this.#result?.pending !== 0;
 			const heals = isClean(counted) ? {...counted, pending: await this.#repair(set)} : counted;
 			return invalidations === this.#invalidations && this.#record(heals, now(), now() - startMs);
 		} catch {

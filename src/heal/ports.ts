@@ -148,6 +148,8 @@ export interface BrickPort {
 	countBlame(directory: string, among: readonly NodeUuid[]): Promise<number>;
 	/** Whether the brick's heal index is empty, so that it adds nothing to `countHeals`. False if unknown. */
 	isIndexEmpty(directory: string): Promise<boolean>;
+	/** Whether the brick's index lists a file for which it may blame another brick. Cheap, even for a long index. */
+	hasPendingHeals(directory: string): Promise<boolean>;
 	/** Whether the brick has dirty entries, whose interrupted changes may have reached only some servers. */
 	hasDirtyEntries(directory: string): Promise<boolean>;
 	/** Removes the links that heals have left outside the brick's tree. Returns whether its link counts are right now. */

@@ -175,6 +175,8 @@ export class SimulatedMachine {
 			countBlame: async (directory, among) => countBlamedPaths(disk(directory), among),
 			isIndexEmpty: async directory =>
 				Promise.resolve(countBlamedPaths(disk(directory), [...disk(directory).blame.keys()]) === 0),
+			hasPendingHeals: async directory =>
+				Promise.resolve(countBlamedPaths(disk(directory), [...disk(directory).blame.keys()]) > 0),
 			hasDirtyEntries: async () => Promise.resolve(false),
 			removeHiddenLinks: async () => Promise.resolve(true),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous

@@ -92,6 +92,8 @@ export class PeerHandler {
 	 */
 	async locks({set, forAll}: Request): Promise<Record<string, never>> {
 		requireSameFilesystem(this.#node, set);
+		// A node asks this after it has counted no pending heals.
+		this.#node.healMayHaveEnded.emit();
 		await (forAll === true ? this.#readiness.requireForPeer(set) : requireReady(this.#node));
 		return {};
 	}

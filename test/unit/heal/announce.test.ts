@@ -6,6 +6,7 @@ import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
 import {type OverlayControl, type PeerRequest} from '../../../src/heal/ports.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
+import {TaskEvent} from '../../../src/system/util/tasks.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
@@ -62,7 +63,13 @@ test('reclaims no locks during a change, when a stopping brick would make them l
 	} satisfies Partial<OverlayControl>;
 	const locks = async (changing: boolean): Promise<unknown> => {
 		// The cast is safe because the request reads only these fields.
-		const node = {self: uuidOf(2), changing, ports: {overlay}} as unknown as ControllerState;
+		const healMayHaveEnded = new TaskEvent();
+		const node = {
+			self: uuidOf(2),
+			changing,
+			healMayHaveEnded,
+			ports: {overlay},
+		} as unknown as ControllerState;
 		return makeHandler(node).locks({set: setOf(2, [1, 2]), reason: ''});
 	};
 	await t.throwsAsync(async () => locks(true), {code: 'HEKAFS_BUSY'});

@@ -213,3 +213,41 @@ test('while a server is down, confirms pending heals with a prompt second count'
 	t.false(await countAt(counter, 300_000, {...busy, unreachable: 1}));
 	t.true(await countAt(counter, 301_000, {...busy, unreachable: 1}));
 });
+
+test('ends the pause when a heal may have ended, even during the count that still finds it', async t => {
+	const counter = new HealCounter();
+	counter.invalidate();
+	const counting = countAt(counter, 0, busy);
+	counter.expectEnd();
+	await counting;
+	t.true(await countAt(counter, 1, {...busy, pending: 1}));
+	t.false(await countAt(counter, 2, {...busy, pending: 2}), 'one event causes one count');
+	counter.expectEnd();
+	await countAt(counter, 3, clean);
+	t.true(counter.isConfirming);
+	counter.expectEnd();
+	t.false(await countAt(counter, 4, clean), 'the second count of zero keeps its distance');
+});
+
+test('does not count early while a server is down, a node is not ready, or the result is clean', async t => {
+	const countsEarly = async (counter: HealCounter, nowMs: number, first: HealSummary): Promise<boolean> => {
+		await countAt(counter, nowMs, first);
+		counter.expectEnd();
+		let isCounted = false;
+		await counter.countIfDue(
+			() => nowMs + 1,
+			SET,
+			async () => {
+				isCounted = true;
+				return Promise.resolve(first);
+			},
+		);
+		return isCounted;
+	};
+	t.false(await countsEarly(new HealCounter(), 0, {...busy, unreachable: 1}));
+	// Each count of zero is an event for the other nodes, so two nodes would otherwise count without a pause.
+	t.false(await countsEarly(new HealCounter(async () => Promise.reject(new Error('not ready'))), 0, clean));
+	const healthy = new HealCounter();
+	healthy.assumeClean(0);
+	t.false(await countsEarly(healthy, 60_000, busy));
+});

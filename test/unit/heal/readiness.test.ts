@@ -5,6 +5,7 @@
 import {setImmediate as tick} from 'node:timers/promises';
 import test from 'ava';
 import {HekafsError} from '../../../src/system/errors.ts';
+import {TaskEvent} from '../../../src/system/util/tasks.ts';
 import {ClusterReadiness} from '../../../src/heal/readiness.ts';
 import {type ControllerState} from '../../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
@@ -31,7 +32,12 @@ const makeCluster = () => {
 		} satisfies Partial<OverlayControl>;
 		const ports = {overlay, peers: {post}};
 		// The cast avoids building a complete node; the readiness check reads only these fields.
-		const node = {self: uuidOf(n), changing: false, ports} as unknown as ControllerState;
+		const node = {
+			self: uuidOf(n),
+			changing: false,
+			healMayHaveEnded: new TaskEvent(),
+			ports,
+		} as unknown as ControllerState;
 		const members = NUMBERS.map(each => ({
 			uuid: uuidOf(each),
 			addresses: [],
