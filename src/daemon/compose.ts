@@ -3,6 +3,7 @@ import {runControlCommand, assembleCluster, type ClusterParts} from '../cluster/
 import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
+import {isSetInUse} from '../heal/cluster-view.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type ProblemSetter} from '../heal/problems.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -240,6 +241,7 @@ export class Components {
 			stateDirectory: settings.state,
 			filesystemId: () => this.node.state?.filesystemId,
 			servers: (): readonly Server[] => this.node.state?.set.servers ?? [],
+			mayStart: answers => isSetInUse(this.node.state?.set, self, answers),
 			steady: () => this.loop.isSteady,
 			scaleInterval: intervalMs => this.node.scaleInterval(intervalMs, 'the cluster'),
 			changing: () =>

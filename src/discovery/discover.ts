@@ -5,6 +5,8 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type Keyring} from '../membership/keyring.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Member} from '../membership/report.ts';
+import {times} from '../system/times.ts';
+import {withTimeout} from '../system/util/wait.ts';
 import {
 	POLL_TIMEOUT_MS,
 	type PeerPollOptions,
@@ -44,6 +46,11 @@ export interface DiscoverOptions {
 	readonly selectTargets?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
 	/** Whether this is a round of the background loop, and not of a command. */
 	readonly isPeriodic?: boolean | undefined;
+	/**
+	 * Whether the round may end with these results. It then waits only briefly for the other nodes, since those that are
+	 * up respond at about the same time. Default: it waits for all.
+	 */
+	readonly isSufficient?: ((answers: ReadonlyMap<NodeUuid, PeerAnswer>) => boolean) | undefined;
 	readonly pool?: PeerPollOptions['pool'];
 	/** Why glusterd's peers must be ignored; undefined if they apply. */
 	readonly glusterdProblem?: string | undefined;
@@ -61,7 +68,7 @@ export interface DiscoveryResult {
 	readonly unidentified: readonly string[];
 	/** All candidates for polling: the members and the known config servers. */
 	readonly others: readonly NodeUuid[];
-	/** One result for each polled node. */
+	/** One result for each polled node, unless `isSufficient` has ended the round before it. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 }
 
@@ -120,7 +127,7 @@ export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
 ): Promise<DiscoveryResult> => {
-	const {poll = pollPeer, selectTargets, credentials, pool, isPeriodic = false} = options;
+	const {poll = pollPeer, selectTargets, credentials, pool, isPeriodic = false, isSufficient} = options;
 	const membership = await findMembers(options, signal);
 	const listed = membership.members?.length === 0 ? options.fallbackTargets : membership.members;
 	const known = collectTargets(listed ?? [], options);
@@ -129,12 +136,18 @@ export const discover = async (
 	const polled = known.filter(({uuid}) => chosen?.has(uuid) !== false);
 	// Periodic rounds use the short timeout: otherwise a node that is off would delay every start and every change.
 	const timeoutMs = Math.max(POLL_TIMEOUT_MS, isPeriodic ? 0 : polled.length * TIMEOUT_PER_NODE_MS);
-	const answers = await Promise.all(
-		polled.map(async peer => {
-			const answer = await poll(peer, {timeoutMs, credentials, pool, signal});
-			debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
-			return [peer.uuid, answer] as const;
-		}),
-	);
-	return {...membership, others, answers: new Map(answers)};
+	const received = new Map<NodeUuid, PeerAnswer>();
+	const polls = polled.map(async peer => {
+		const answer = await poll(peer, {timeoutMs, credentials, pool, signal});
+		debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
+		received.set(peer.uuid, answer);
+	});
+	const all = Promise.all(polls);
+	const endEarly = async (request: Promise<void>): Promise<unknown> => {
+		await request;
+		return isSufficient?.(received) === true ? withTimeout(all, times.busyTickMs, () => undefined) : all;
+	};
+	await Promise.race([all, ...polls.map(endEarly)]);
+	const answered = others.filter(uuid => received.has(uuid));
+	return {...membership, others, answers: new Map(answered.map(uuid => [uuid, received.get(uuid)!]))};
 };

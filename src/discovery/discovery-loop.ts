@@ -55,6 +55,8 @@ export interface DiscoveryLoopOptions {
 	readonly filesystemId: () => FilesystemId | undefined;
 	/** The known config servers, which are polled even if glusterd does not list them. */
 	readonly servers: () => readonly Server[];
+	/** Whether the first round may end with these results. See `DiscoverOptions.isSufficient`. */
+	readonly mayStart: DiscoverOptions['isSufficient'];
 	/** Whether this node is in a steady state: no known problem and no change of the server set. */
 	readonly steady: () => boolean;
 	/** Scales the steady-state polling interval of an active node for this node, which may be idle. */
@@ -143,6 +145,7 @@ export class DiscoveryLoop {
 			const {members} = await this.#poll({
 				selectTargets: others => this.#selectTargets(others),
 				isPeriodic: true,
+				isSufficient: this.#latest === undefined ? this.#options.mayStart : undefined,
 				pool: this.#pool,
 			});
 			if (this.#abort.signal.aborted) return;
@@ -404,7 +407,7 @@ export class DiscoveryLoop {
 	}
 
 	async #poll(
-		round: Pick<DiscoverOptions, 'selectTargets' | 'isPeriodic' | 'pool'> = {},
+		round: Pick<DiscoverOptions, 'selectTargets' | 'isPeriodic' | 'isSufficient' | 'pool'> = {},
 	): Promise<DiscoveryResult> {
 		const {self, peerPort, servers, credentials} = this.#options;
 		const notJoined = this.#options.notJoined();

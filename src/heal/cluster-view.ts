@@ -4,7 +4,7 @@ import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {hasServer, isSameSet, type Server, type ServerSet} from '../membership/server-set.ts';
+import {hasQuorum, hasServer, isSameSet, type Server, type ServerSet} from '../membership/server-set.ts';
 
 export interface ReportedSet {
 	readonly node: NodeUuid;
@@ -66,6 +66,29 @@ export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<Node
 		const answer = answers.get(uuid);
 		return answer?.kind === 'report' && answer.report.health === 'healthy';
 	});
+
+/**
+ * Whether a node that has just started may act on its recorded set without waiting for the remaining peers: other servers
+ * have that set mounted, and form a quorum with this node. A server mounts only after its own first poll, so two that
+ * start together do not confirm a set that a recovery has replaced (MEMBERSHIP.md).
+ */
+export const isSetInUse = (
+	set: ServerSet | undefined,
+	self: NodeUuid,
+	answers: ReadonlyMap<NodeUuid, PeerAnswer>,
+): boolean => {
+	if (set === undefined) return false;
+	const isUsing = (report: StatusReport): boolean =>
+		report.set !== null &&
+		isSameSet(report.set, set) &&
+		report.gate.generation > 0 &&
+		!report.reasons.some(({code}) => code === 'epoch-differs');
+	const using = set.servers.flatMap(({uuid}) => {
+		const answer = answers.get(uuid);
+		return answer?.kind === 'report' && isUsing(answer.report) ? [uuid] : [];
+	});
+	return using.length > 0 && hasQuorum(set, new Set([...using, self]));
+};
 
 const countReports = (sets: readonly ReportedSet[], filesystemId: FilesystemId): number =>
 	sets.filter(({set}) => set.filesystemId === filesystemId).length;

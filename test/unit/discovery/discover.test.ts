@@ -1,3 +1,4 @@
+import {setImmediate} from 'node:timers/promises';
 import test from 'ava';
 import {discover, type DiscoverOptions} from '../../../src/discovery/discover.ts';
 import {innermostMessage, type PollTarget} from '../../../src/discovery/peer-http.ts';
@@ -152,4 +153,21 @@ test('polls the fallback targets only if glusterd lists no peers', async t => {
 	const {members, others} = await run(xml());
 	t.deepEqual({members, others}, {members: [], others: [uuidOf(4)]});
 	t.deepEqual((await run(xml(2))).others, [uuidOf(2)]);
+});
+
+test('ends a round without a node that does not respond, once the results are sufficient', async t => {
+	const {answers, others} = await discover(
+		{
+			...makeOptions(xml(2, 3, 4), () => UNRESPONSIVE),
+			poll: async ({uuid}) => {
+				if (uuid === uuidOf(2)) return new Promise(() => undefined);
+				if (uuid === uuidOf(4)) await setImmediate();
+				return UNRESPONSIVE;
+			},
+			isSufficient: received => received.has(uuidOf(3)),
+		},
+		{signal},
+	);
+	t.deepEqual([...answers.keys()], [uuidOf(3), uuidOf(4)]);
+	t.is(others.length, 3);
 });

@@ -1,7 +1,15 @@
 /** Tests which filesystem and set a node follows, given its peers' reports. */
 import test from 'ava';
-import {type ClusterView, findFilesystemConflict, chooseSetToFollow} from '../../../src/heal/cluster-view.ts';
-import {filesystemOf, FS, setOf, uuidOf} from '../../support/sets.ts';
+import {
+	type ClusterView,
+	findFilesystemConflict,
+	chooseSetToFollow,
+	isSetInUse,
+} from '../../../src/heal/cluster-view.ts';
+import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
+import {reasonFor} from '../../../src/membership/reasons.ts';
+import {makePeerResponse, UNRESPONSIVE} from '../../support/observations.ts';
+import {filesystemOf, FS, generationOf, NOW, setOf, uuidOf} from '../../support/sets.ts';
 
 const OTHER = filesystemOf(2);
 /** Builds a cluster view in which peers 2, 3, … report these filesystems. */
@@ -43,4 +51,21 @@ test("follows the majority's filesystem on a new node, in any order of reports",
 	t.is(chooseSetToFollow(peers(FS), undefined)?.filesystemId, FS);
 	t.is(chooseSetToFollow(peers(), undefined), undefined);
 	t.is(chooseSetToFollow(peers(OTHER, FS, FS), FS)?.filesystemId, FS);
+});
+
+test('lets a node start early only if servers that have its set mounted form a quorum with it', t => {
+	const set = setOf(3, [1, 2, 3]);
+	const mayStart = (self: number, ...answers: ReadonlyArray<readonly [number, PeerAnswer]>): boolean =>
+		isSetInUse(set, uuidOf(self), new Map(answers.map(([n, answer]) => [uuidOf(n), answer])));
+	const using = (n: number) => [n, makePeerResponse(n, set)] as const;
+	t.true(mayStart(3, using(2)));
+	t.false(mayStart(4, using(2)), 'a client is not part of the quorum');
+	t.true(mayStart(4, using(1), using(2)));
+	t.false(mayStart(3, using(4), [2, UNRESPONSIVE]));
+	t.false(mayStart(3, [2, makePeerResponse(2, setOf(4, [1, 2]))]));
+	const gate = {state: 'switching', generation: generationOf(0), since: NOW} as const;
+	t.false(mayStart(3, [2, makePeerResponse(2, set, {gate})]), 'that server is starting too');
+	const reasons = [reasonFor.recoveredElsewhere(setOf(9, [1]))];
+	t.false(mayStart(3, [2, makePeerResponse(2, set, {reasons})]));
+	t.false(isSetInUse(setOf(3, [1, 2]), uuidOf(1), new Map()), 'the first of two servers is a quorum alone');
 });
