@@ -4,9 +4,11 @@ import {open, readdir, writeFile, stat} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
 import {spawn} from 'node:child_process';
+import {text} from 'node:stream/consumers';
 import {type ExecutionContext} from 'ava';
 import {openBacking, type Backing} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
+import {abortConnects} from '../../src/gluster/client-sockets.ts';
 import {cleanStale} from '../../src/gluster/daemon.ts';
 import {mountGeneration, type ClientMount} from '../../src/gluster/client-mount.ts';
 import {MNT, umount2} from '../../src/system/posix/mount.ts';
@@ -244,3 +246,29 @@ nativeTest(NEEDS, 'a lock is exclusive across mounts and is released with its ba
 	t.true(await lab.stop(1));
 	t.deepEqual(await lab.leftovers(), []);
 });
+
+/** The listener's queue holds two connections, so the kernel ignores the third attempt, as a host that is off does. */
+const CONNECTING_CLIENT = `import errno, socket
+listener = socket.create_server(('127.0.0.1', 0), backlog=1)
+established = [socket.create_connection(listener.getsockname()) for _ in range(2)]
+result = socket.socket().connect_ex(listener.getsockname())
+for each in established: each.send(b'x')
+print(errno.errorcode[result])`;
+
+nativeTest(
+	NEEDS,
+	'a connection attempt is aborted without affecting the established connections',
+	async t => {
+		const client = spawn('python3', ['-c', CONNECTING_CLIENT], {stdio: ['ignore', 'pipe', 'inherit']});
+		t.teardown(() => void client.kill());
+		const output = text(client.stdout);
+		await waitFor(
+			() => {
+				abortConnects(client.pid!);
+				return client.exitCode !== null;
+			},
+			{what: 'the connection attempt has ended'},
+		);
+		t.is(await output, 'ECONNRESET\n');
+	},
+);

@@ -3,7 +3,7 @@
  * (ADR-0070).
  */
 import {cstring} from '../system/posix/libc.ts';
-import {listTcpSockets, listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
+import {listTcpSockets, listSocketDescriptors, shutDownSocket} from '../system/posix/tcp-sockets.ts';
 import {getxattr} from '../system/posix/xattr.ts';
 
 /** The kernel reports a socket's protocol in this attribute (`sockfs_xattr_get` in net/socket.c). */
@@ -14,6 +14,19 @@ const protocol = Buffer.alloc(32);
 const isUnixSocket = (pid: number, fd: number): boolean =>
 	getxattr(cstring(`/proc/${pid}/fd/${fd}`), PROTOCOL_XATTR, protocol) > 0 &&
 	protocol.toString('latin1').startsWith('UNIX');
+
+/**
+ * Ends a client's pending connection attempts, if it has more established connections than those. A new client serves no
+ * call until each attempt has ended, which takes 3 s for a host that is off. It treats the server as down, and tries
+ * again after 3 s (GLUSTER.md G5). If a shutdown fails, the attempt runs into its timeout.
+ */
+export const abortConnects = (pid: number): void => {
+	const own = listSocketDescriptors(pid);
+	const sockets = listTcpSockets(pid).filter(({inode}) => own?.has(inode));
+	const connecting = sockets.filter(({state}) => state === 'connecting');
+	if (connecting.length < sockets.filter(({state}) => state === 'established').length)
+		for (const {inode} of connecting) shutDownSocket(pid, inode);
+};
 
 /** Tracks the connected TCP sockets of one client process. */
 export class ClientSockets {

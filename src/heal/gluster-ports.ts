@@ -33,7 +33,7 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {ClientLog} from '../gluster/client-log.ts';
-import {ClientSockets} from '../gluster/client-sockets.ts';
+import {abortConnects, ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
 import {hasPendingHeals, isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
@@ -276,6 +276,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				() => this.#options.keys.keyring.validKeys.length,
 			),
 			listSockets: () => sockets.listConnected(mount.pid) ?? [],
+			abortConnects: () => abortConnects(mount.pid),
 			alive: async () => Promise.resolve(mount.alive()),
 			hasDentryCycle: () => log.hasDentryCycle(),
 			kill: async () => mount.kill().catch(() => undefined),

@@ -49,6 +49,8 @@ export interface GenerationMount {
 	reachable(): Promise<ReadonlySet<NodeUuid>>;
 	/** Lists the client's connected sockets, by inode number. Absent without a client. */
 	listSockets?(): readonly number[];
+	/** As `abortConnects`. Absent without a client. */
+	abortConnects?(): void;
 	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
 	/** As `BackingPool.longestRunningMs`. Absent without a client. */

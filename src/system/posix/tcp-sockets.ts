@@ -13,7 +13,7 @@ export interface TcpSocket {
 	/** `ADDRESS:PORT` in the kernel's hexadecimal form, such as `0100007F:5E24`. An IPv4 connection has that form on an IPv6 socket too. */
 	readonly local: string;
 	readonly remote: string;
-	readonly state: 'established' | 'listening' | 'other';
+	readonly state: 'established' | 'connecting' | 'listening' | 'other';
 	/** The user that created the socket. */
 	readonly uid: number;
 	/** 0 for a connection that has not been accepted yet. */
@@ -22,6 +22,7 @@ export interface TcpSocket {
 
 const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
 	'01': 'established',
+	'02': 'connecting',
 	'0A': 'listening',
 };
 

@@ -26,6 +26,8 @@ const race = async (
 		readonly fresh: number;
 		readonly newerSet?: number;
 		readonly isRecovered?: true;
+		/** Whether a new mount waits only for a connection attempt. */
+		readonly isConnecting?: true;
 	},
 ): Promise<{readonly inUse: number; readonly afterMs: number; readonly failed: unknown}> => {
 	const clock = new FakeClock();
@@ -45,6 +47,9 @@ const race = async (
 			return new Set([1, 2].map(uuidOf));
 		},
 		reachable: async () => Promise.resolve(new Set([1, 2].map(uuidOf))),
+		abortConnects: () => {
+			if (times.isConnecting === true) readyAtMs = clock.now();
+		},
 		alive: async () => Promise.resolve(!ended.includes(generation)),
 		end: async () => Promise.resolve(void ended.push(generation)),
 	});
@@ -90,10 +95,16 @@ test('switches to a new generation long before the old client retries', async t 
 	t.true(afterMs < 300, `${afterMs}`);
 });
 
-test('keeps the current mount if it recovers first, while a new client waits for a dead server', async t => {
+test('keeps the current mount if it recovers first, while a new client waits for a hung server', async t => {
 	const {inUse, afterMs} = await race(t, {old: 2000, fresh: 10_000});
 	t.is(inUse, 1);
 	t.true(afterMs >= 2000 && afterMs < 2300, `${afterMs}`);
+});
+
+test('does not let a new client wait for a server that is off', async t => {
+	const {inUse, afterMs} = await race(t, {old: 2900, fresh: 3000, isConnecting: true});
+	t.is(inUse, 2);
+	t.true(afterMs < 1000, `${afterMs}`);
 });
 
 test('fails and leaves no extra mount if neither reaches a quorum', async t => {
