@@ -33,9 +33,9 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {ClientLog} from '../gluster/client-log.ts';
-import {ClientSockets} from '../gluster/client-sockets.ts';
+import {abortConnects, ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
-import {isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
+import {hasPendingHeals, isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
@@ -276,6 +276,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				() => this.#options.keys.keyring.validKeys.length,
 			),
 			listSockets: () => sockets.listConnected(mount.pid) ?? [],
+			abortConnects: () => abortConnects(mount.pid),
 			alive: async () => Promise.resolve(mount.alive()),
 			hasDentryCycle: () => log.hasDentryCycle(),
 			kill: async () => mount.kill().catch(() => undefined),
@@ -457,6 +458,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 	async isIndexEmpty(directory: string): Promise<boolean> {
 		return isIndexEmpty(directory).catch(() => false);
 	}
+
+	readonly hasPendingHeals = hasPendingHeals;
 
 	async hasDirtyEntries(directory: string): Promise<boolean> {
 		return this.dirtyFlags.hasSuspects(directory);
