@@ -107,14 +107,15 @@ nativeTest(
 nativeTest(NEEDS, 'a hung server sends no reads to the mirror, unless the quorum needs it', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	const hangBrick = (host: Host): Disposable => {
-		const {pid} = host.processes('--process-name brick')[0]!;
-		host.stop(pid);
-		return {[Symbol.dispose]: () => host.cont(pid)};
+	// A running hekafsd would restart the brick.
+	const hang = (host: Host): Disposable => {
+		const pids = [cluster.daemon(host).outsidePid, host.processes('--process-name brick')[0]!.outsidePid];
+		for (const pid of pids) process.kill(pid, 'SIGSTOP');
+		return {[Symbol.dispose]: () => pids.forEach(pid => process.kill(pid, 'SIGCONT'))};
 	};
 	await h1.shell(`echo before >${ROOT}/hung`);
 	await readUntilMirrorServes(h1, async () => h1.readFile(`${ROOT}/hung`));
-	using _third = hangBrick(h3);
+	using _third = hang(h3);
 	// Further requests restart the client's ping timer, so it waits for the server as long as it can.
 	const codes = await h1.shell(`until test -e ${SENTINELS}/degraded; do
 			cut -f1 ${SENTINELS}/reason; cat ${ROOT}/hung >/dev/null & sleep 0.25
@@ -122,7 +123,12 @@ nativeTest(NEEDS, 'a hung server sends no reads to the mirror, unless the quorum
 	t.regex(codes, /^mount-unresponsive$/m);
 	t.notRegex(codes, /^reading-mirror$/m);
 
-	using _second = hangBrick(h2);
+	// By itself, a new client would wait for the hung brick for longer than a read does.
+	h1.kill(h1.processes('--process-name fuse')[0]!.pid);
+	t.is(await h1.shell(`cat ${ROOT}/hung; grep -c ^reading-mirror ${SENTINELS}/reason || true`), 'before\n0\n');
+	await waitForSentinel(h1, 'writable', true);
+
+	using _second = hang(h2);
 	await waitForReasonLine(h1, 'reading-mirror');
 	t.is(await h1.readFile(`${ROOT}/hung`), 'before\n');
 });

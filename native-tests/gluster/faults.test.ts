@@ -264,7 +264,7 @@ nativeTest(
 		const output = text(client.stdout);
 		await waitFor(
 			() => {
-				abortConnects(client.pid!);
+				abortConnects(client.pid!, false);
 				return client.exitCode !== null;
 			},
 			{what: 'the connection attempt has ended'},

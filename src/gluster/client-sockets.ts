@@ -3,7 +3,7 @@
  * (ADR-0070).
  */
 import {cstring} from '../system/posix/libc.ts';
-import {listTcpSockets, listSocketDescriptors, shutDownSocket} from '../system/posix/tcp-sockets.ts';
+import {hasReceivedNothing, listTcpSockets, listSocketDescriptors, shutDownSocket} from '../system/posix/tcp-sockets.ts';
 import {getxattr} from '../system/posix/xattr.ts';
 
 /** The kernel reports a socket's protocol in this attribute (`sockfs_xattr_get` in net/socket.c). */
@@ -16,16 +16,20 @@ const isUnixSocket = (pid: number, fd: number): boolean =>
 	protocol.toString('latin1').startsWith('UNIX');
 
 /**
- * Ends a client's pending connection attempts, if it has more established connections than those. A new client serves no
- * call until each attempt has ended, which takes 3 s for a host that is off. It treats the server as down, and tries
- * again after 3 s (GLUSTER.md G5). If a shutdown fails, the attempt runs into its timeout.
+ * Ends a client's pending connection attempts, if more of them have succeeded. A new client serves no call until each
+ * attempt has ended, which takes 3 s for a host that is off, and 10 s for a brick that hangs. It treats the server as
+ * down, and tries again after 3 s (GLUSTER.md G5). If a shutdown fails, the attempt runs into its timeout.
+ * @param includesHandshakes Whether a connection is still pending while the brick has sent nothing.
  */
-export const abortConnects = (pid: number): void => {
+export const abortConnects = (pid: number, includesHandshakes: boolean): void => {
 	const own = listSocketDescriptors(pid);
-	const sockets = listTcpSockets(pid).filter(({inode}) => own?.has(inode));
-	const connecting = sockets.filter(({state}) => state === 'connecting');
-	if (connecting.length < sockets.filter(({state}) => state === 'established').length)
-		for (const {inode} of connecting) shutDownSocket(pid, inode);
+	const sockets = listTcpSockets(pid).filter(
+		({inode, state}) => own?.has(inode) === true && (state === 'connecting' || state === 'established'),
+	);
+	const pending = sockets.filter(
+		({inode, state}) => state === 'connecting' || (includesHandshakes && hasReceivedNothing(pid, inode)),
+	);
+	if (2 * pending.length < sockets.length) for (const {inode} of pending) shutDownSocket(pid, inode);
 };
 
 /** Tracks the connected TCP sockets of one client process. */

@@ -276,7 +276,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 				() => this.#options.keys.keyring.validKeys.length,
 			),
 			listSockets: () => sockets.listConnected(mount.pid) ?? [],
-			abortConnects: () => abortConnects(mount.pid),
+			abortConnects: includesHandshakes => abortConnects(mount.pid, includesHandshakes),
 			alive: async () => Promise.resolve(mount.alive()),
 			hasDentryCycle: () => log.hasDentryCycle(),
 			kill: async () => mount.kill().catch(() => undefined),

@@ -50,7 +50,7 @@ export interface GenerationMount {
 	/** Lists the client's connected sockets, by inode number. Absent without a client. */
 	listSockets?(): readonly number[];
 	/** As `abortConnects`. Absent without a client. */
-	abortConnects?(): void;
+	abortConnects?(includesHandshakes: boolean): void;
 	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
 	/** As `BackingPool.longestRunningMs`. Absent without a client. */

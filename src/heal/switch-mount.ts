@@ -113,8 +113,8 @@ const PROBE_INTERVAL_MS = 100;
 
 /**
  * Restores a mount after a loss of quorum by racing the current client against a new one. A new client connects at once, the
- * current one within 3 s. But a new client first waits 10 s for any server that accepts the connection and then
- * hangs, which the current one has already done.
+ * current one within 3 s. But a new client first waits for any server that does not respond,
+ * which the current one has already done.
  * @throws HekafsError HEKAFS_MOUNT_FAILED if neither reaches a quorum.
  */
 export const reconnect = async (node: ControllerState, set: ServerSet): Promise<void> => {
@@ -171,12 +171,15 @@ const mountAndVerify = async (
 	for (;;) {
 		const watch = new QuorumWatch();
 		const mount = await node.ports.mounts.mount(set);
-		// Without a working mount, calls wait for this one, so it must not wait for a server that is off.
-		const cancelAbort = node.ports.after(times.busyTickMs, () => {
-			if (node.probe?.kind !== 'seen') mount.abortConnects?.();
-		});
+		// Without a working mount, calls wait for this one, so it must not wait for a server that is off or hangs.
+		const abortConnects = (includesHandshakes: boolean): void => {
+			if (node.probe?.kind !== 'seen') mount.abortConnects?.(includesHandshakes);
+		};
+		const cancelAbort = node.ports.after(times.busyTickMs, () => abortConnects(false));
 		try {
 			const verified = await waitUntilVerified(node, mount, probe => {
+				// A busy brick also answers late, so it gets as long as a probe.
+				if (probe.kind === 'silent') abortConnects(true);
 				watch.recordProbe(probe);
 				return watch.isBack || cancel?.aborted === true;
 			}).finally(cancelAbort);

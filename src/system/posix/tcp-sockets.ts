@@ -118,15 +118,19 @@ export const describeListener = (port: number): string =>
 
 const SHUT_RDWR = 2;
 const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int fd, int how)');
+const sysGetsockopt = bind<(fd: number, level: number, name: number, value: Buffer, length: Uint32Array) => number>(
+	'int getsockopt(int fd, int level, int name, void *value, uint32_t *length)',
+);
 const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
 	'long syscall(long number, long first, long second, long third)',
 );
 
 /**
- * Shuts down a connection of another process, which sees it as a disconnect by the peer. Needs Linux 5.6 and CAP_SYS_PTRACE.
- * @returns 0, also if the process no longer has the socket; or a negative errno from pidfd_open(2) or pidfd_getfd(2).
+ * Runs `use` on a duplicate of another process's socket, unless the process no longer has it. Needs Linux 5.6 and
+ * CAP_SYS_PTRACE.
+ * @returns 0, or a negative errno from pidfd_open(2) or pidfd_getfd(2).
  */
-export const shutDownSocket = (pid: number, inode: number): 0 | Errno => {
+const withSocket = (pid: number, inode: number, use: (fd: number) => void): 0 | Errno => {
 	const remoteFd = listSocketDescriptors(pid)?.get(inode);
 	if (remoteFd === undefined) return 0;
 	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
@@ -135,7 +139,26 @@ export const shutDownSocket = (pid: number, inode: number): 0 | Errno => {
 	close(pidfd);
 	if (isErrno(fd)) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
 	// The process may have reused the descriptor's number meanwhile.
-	if (readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`) sysShutdown(fd, SHUT_RDWR);
+	if (readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`) use(fd);
 	close(fd);
 	return 0;
+};
+
+/**
+ * Shuts down a connection of another process, which sees it as a disconnect by the peer.
+ * @returns As `withSocket`.
+ */
+export const shutDownSocket = (pid: number, inode: number): 0 | Errno =>
+	withSocket(pid, inode, fd => sysShutdown(fd, SHUT_RDWR));
+
+const IPPROTO_TCP = 6;
+const TCP_INFO = 11;
+/** The offset of `tcpi_data_segs_in` in `struct tcp_info` (linux/tcp.h). */
+const DATA_SEGMENTS_IN_AT = 152;
+
+/** Whether a connection of another process has received no data so far. False if that is unknown. */
+export const hasReceivedNothing = (pid: number, inode: number): boolean => {
+	const info = Buffer.alloc(DATA_SEGMENTS_IN_AT + 4, 0xff);
+	withSocket(pid, inode, fd => sysGetsockopt(fd, IPPROTO_TCP, TCP_INFO, info, Uint32Array.of(info.length)));
+	return info.readUInt32LE(DATA_SEGMENTS_IN_AT) === 0;
 };
