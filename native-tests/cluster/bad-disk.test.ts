@@ -15,7 +15,7 @@ import {
 	rebootHost,
 	slowDownDisk,
 } from '../support/faults/disk-faults.ts';
-import {runDoctor} from '../support/cluster/doctor.ts';
+import {runDoctor, selectOwnFindings} from '../support/cluster/doctor.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {mountDisk, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
@@ -82,11 +82,14 @@ nativeTest(
 			await waitForProgress([h1]);
 			await checkReadsAndWrites(t, cluster, h3);
 			t.is((await fetchStatus(h3)).health, 'degraded');
-			const {findings} = await runDoctor(h1);
+			const diagnosis = await runDoctor(h1);
 			t.deepEqual(
-				findings.filter(({severity}) => severity === 'problem').map(({code, remedy}) => [code, remedy.on]),
-				[['disk-failing', 'h3']],
+				selectOwnFindings(diagnosis).filter(({severity}) => severity === 'problem'),
+				[],
 			);
+			const {severity, remedy} = diagnosis.findings.find(({code}) => code === 'brick-down')!;
+			t.deepEqual([severity, remedy.on], ['problem', 'h3']);
+			t.regex(remedy.text, /^Check the disk/);
 		});
 		checkWriters(t, reports);
 		await waitUntilReconnected(t, cluster);

@@ -8,12 +8,10 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
 const getCluster = sharedCluster(3);
 
-/** The doctor's findings about the cluster, as `code: text`. Those about the test machine itself are left out. */
+/** The doctor's own findings about the cluster, as `code: text`. Those about the test machine itself are left out. */
 const listFindings = async (host: Host): Promise<string> =>
 	(await runDoctor(host)).findings
-		.filter(({check}) => ['hekafsd', 'routes', 'ports', 'agreement'].includes(check))
-		// A server with a bad link may withdraw its brick meanwhile (ADR-0090).
-		.filter(({text}) => !text.includes('it keeps dropping out'))
+		.filter(({check}) => ['hekafsd', 'routes', 'ports'].includes(check))
 		.map(({code, text}) => `${code}: ${text}`)
 		.join('\n');
 
@@ -27,7 +25,7 @@ const withDropRule = async (host: Host, match: string, action: () => Promise<voi
 	await nft('delete table inet fault');
 };
 
-soakTest(NEEDS, 'names two servers that cannot reach each other, and calls neither down', async t => {
+soakTest(NEEDS, 'names two servers that cannot reach each other', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await withDropRule(h1, `ip saddr ${h2.address}`, async () => {

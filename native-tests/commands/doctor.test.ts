@@ -1,6 +1,7 @@
 /** Plants faults and checks that `hfs_config doctor` reports exactly those, and that its remedy commands fix them. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {selectOwnFindings} from '../support/cluster/doctor.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -56,7 +57,7 @@ const runRemedy = async (cluster: Cluster, host: Host, {remedy}: Finding): Promi
 type Expected = readonly [code: string, subject: RegExp, on: string | null];
 
 /**
- * Asserts that each host reports exactly the expected findings, in order, and that its local remedies resolve all of
+ * Asserts that each host reports exactly the expected findings of its own, in order, and that its local remedies resolve all of
  * them.
  */
 const checkFindingsAndFix = async (
@@ -67,7 +68,9 @@ const checkFindingsAndFix = async (
 	const diagnoses = await Promise.all(
 		Object.entries(planted).map(async ([name, expected]) => {
 			const host = cluster.lab.hosts.find(one => one.name === name)!;
-			const {findings, exitCode, result} = await diagnose(host);
+			const diagnosis = await diagnose(host);
+			const {exitCode, result} = diagnosis;
+			const findings = selectOwnFindings(diagnosis);
 			t.deepEqual(
 				findings.map(({code, remedy}) => [code, remedy.on]),
 				expected.map(([code, , on]) => [code, on]),
@@ -169,12 +172,22 @@ soakTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', async 
 		{env: {PATH}},
 	);
 	await waitForSentinel(h1, 'writable', false);
-	await checkFindingsAndFix(t, cluster, {
-		h3: [
-			['marker-missing', new RegExp(`^${uuid2}$`), null],
-			['marker-foreign', new RegExp(`^${foreign}$`), null],
-		],
-	});
+	const {findings, exitCode} = await diagnose(h3);
+	t.is(exitCode, 4);
+	for (const [code, marker] of [
+		['marker-foreign', foreign],
+		['marker-missing', uuid2],
+	]) {
+		const {subject, remedy} = findings.find(one => one.code === code)!;
+		t.is(subject, marker!);
+		const [mount, repair] = [...remedy.text.matchAll(/`([^`]+)`/g)].map(([, command]) => command!);
+		await h3.shell(
+			`${mount!} && until [ -d /mnt/.hekafs/markers ]; do sleep 0.1; done && (cd /mnt && ${repair!}) && umount /mnt`,
+			[],
+			{env: {PATH}},
+		);
+	}
+	await waitForNoFindings(cluster);
 
 	const rejected = ['port-blocked', new RegExp(`^${(await fetchStatus(h1)).node.uuid}:8080$`)] as const;
 	await h1.shell(REJECT_HTTP_SCRIPT, [], {env: {PATH}});

@@ -66,8 +66,9 @@ nativeTest(
 		t.is((await h1.hfs(['set-address', h4.address])).exitCode, 6);
 		t.regex((await h3.hfs(['reset-identity'])).stderr, /this machine is the original/);
 		await waitForSentinel(h1, 'healthy', true);
-		t.like((await expectOnlyFinding(t, h4, 'duplicate-node')).remedy, {on: null, command: advice.command});
-		t.like((await expectOnlyFinding(t, h1, 'node-cloned')).remedy, {on: h4.address, command: advice.command});
+		t.true((await expectOnlyFinding(t, h4, 'duplicate-node')).remedy.text.includes(advice.command));
+		const {remedy} = await expectOnlyFinding(t, h1, 'node-cloned');
+		t.true(remedy.text.includes(`\`${advice.command}\` on ${h4.address}`), remedy.text);
 
 		await h4.run(['hostname', 'h4']);
 		t.is(advice.command, 'hfs_config reset-identity');

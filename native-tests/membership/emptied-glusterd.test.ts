@@ -54,8 +54,8 @@ soakTest(
 			[h1, 'h3'],
 		] as const) {
 			const {remedy} = await expectOnlyFinding(t, host, 'glusterd-reset');
-			t.like(remedy, {on, command});
-			t.true(remedy.text.includes(uuid));
+			t.is(remedy.on, on);
+			t.true(remedy.text.includes(command) && remedy.text.includes(uuid));
 		}
 		await followSection(t, cluster, ['docs/guides/NODES.md', 'An emptied glusterd directory']);
 		await waitForPool(hosts);

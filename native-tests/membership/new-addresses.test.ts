@@ -71,7 +71,7 @@ nativeTest(NEEDS, 'a server that gets a new name or address is never refilled', 
 	for (const host of [h3, h1]) {
 		t.is((await waitForAdvice(host, 'address-changed')).command, 'hfs_config set-address db3');
 		const {remedy} = await expectOnlyFinding(t, host, 'address-changed');
-		t.like(remedy, {on: null, command: 'hfs_config set-address db3'});
+		t.regex(remedy.text, /`hfs_config set-address db3`/);
 	}
 	const afterRename = await writeAndList('rename');
 	t.regex((await h1.hfs(['set-address', 'db4'])).stderr, /no member answers at db4/);

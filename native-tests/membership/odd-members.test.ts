@@ -10,10 +10,11 @@ import {
 	runHfsConfig,
 	ROOT,
 	fetchStatus,
+	joinAll,
 	waitForSentinel,
 	waitForReason,
 } from '../support/cluster/cluster.ts';
-import {runDoctor} from '../support/cluster/doctor.ts';
+import {runDoctor, selectOwnFindings} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {runConfirmed} from '../support/cluster/recovery.ts';
@@ -21,19 +22,20 @@ import {LAB, soakTest} from '../support/requirements.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize} from '../support/size.ts';
-import {runAsAdmin} from '../support/cluster/changed-machines.ts';
+import {expectOnlyFinding, runAsAdmin} from '../support/cluster/changed-machines.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const serverAndClient = sharedCluster(2, 1);
 
-/** Asserts that the doctor has exactly one finding, with its remedy on the node `on`, and returns it. */
+/** Asserts that the doctor has exactly one finding of its own, with its remedy on the node `on`, and returns it. */
 const expectSingleFinding = async (
 	t: ExecutionContext,
 	host: Host,
 	code: string,
 	on: string | null,
 ): Promise<Finding> => {
-	const {findings, unchecked} = await runDoctor(host);
+	const diagnosis = await runDoctor(host);
+	const [findings, {unchecked}] = [selectOwnFindings(diagnosis), diagnosis];
 	const details = JSON.stringify({findings, unchecked}, null, 1);
 	t.deepEqual(
 		findings.map(one => [one.code, one.remedy.on]),
@@ -42,18 +44,6 @@ const expectSingleFinding = async (
 	);
 	t.true(unchecked.length <= 2, details);
 	return findings[0]!;
-};
-
-/** Runs a remedy on a member, and the join command that it prints on the other node. */
-const joinByRemedy = async (
-	t: ExecutionContext,
-	{remedy}: Finding,
-	member: Host,
-	joining: Host,
-): Promise<void> => {
-	const printed = await runAsAdmin(t, member, remedy.command!);
-	await runAsAdmin(t, joining, printed.trim().split('\n').at(-1)!);
-	await waitForSentinel(joining, 'healthy', true);
 };
 
 soakTest(
@@ -70,9 +60,10 @@ soakTest(
 			const peer = await expectSingleFinding(t, h1, 'peer-untrusted', null);
 			t.is(peer.severity, 'warning');
 			t.regex(peer.text, text);
-			const own = await expectSingleFinding(t, h2, 'not-joined', 'h1');
-			t.is(own.remedy.command, peer.remedy.command);
-			await joinByRemedy(t, own, h1, h2);
+			t.regex(peer.remedy.text, /`hfs_config token` on this node, then `hfs_config join TOKEN` on h2/);
+			await expectOnlyFinding(t, h2, 'not-joined');
+			await joinAll(h1, [h2]);
+			await waitForSentinel(h2, 'healthy', true);
 		};
 		await diagnoseAndJoin(/has not joined/);
 		await runHfsConfig(h1, 'remove', 'h2');
@@ -99,7 +90,10 @@ soakTest(NEEDS, 'a node detached while it was off reports that, with a working r
 	await h2.startGlusterd();
 	await cluster.start(h2);
 	await waitForReason([h2], /^not-joined\t.*detached/);
-	await joinByRemedy(t, await expectSingleFinding(t, h2, 'not-a-member', 'h1'), h1, h2);
+	t.regex((await expectOnlyFinding(t, h2, 'not-joined')).remedy.text, /gluster peer probe HOST.*join TOKEN/);
+	await h1.run(['gluster', 'peer', 'probe', 'h2']);
+	await joinAll(h1, [h2]);
+	await waitForSentinel(h2, 'healthy', true);
 });
 
 soakTest(
@@ -114,7 +108,10 @@ soakTest(
 		);
 		await h2.startGlusterd();
 		await cluster.start(h2);
-		await joinByRemedy(t, await expectSingleFinding(t, h1, 'node-replaced', null), h1, h2);
+		const {remedy} = await expectSingleFinding(t, h1, 'node-replaced', null);
+		const printed = await runAsAdmin(t, h1, remedy.command!);
+		await runAsAdmin(t, h2, printed.trim().split('\n').at(-1)!);
+		await waitForSentinel(h2, 'healthy', true);
 	},
 );
 
@@ -139,7 +136,7 @@ soakTest(
 		);
 		// The brick keeps running.
 		cluster.daemon(h1).signal('SIGSTOP');
-		const {findings} = await runDoctor(h3);
+		const findings = selectOwnFindings(await runDoctor(h3));
 		cluster.daemon(h1).signal('SIGCONT');
 		const text = findings.find(({code}) => code === 'address-wrong')?.text ?? '';
 		t.true(text.startsWith(`h2 resolves to ${h1.address} on this node, but h1 (`), JSON.stringify(findings));
@@ -169,7 +166,7 @@ soakTest(
 
 		const found = (await runDoctor(h1)).findings.find(({code}) => code === 'two-filesystems');
 		t.is(found?.remedy.on, null);
-		await runConfirmed(t, await createAdmin(h1), found!.remedy.command!);
+		await runConfirmed(t, await createAdmin(h1), /`([^`]+)`/.exec(found!.remedy.text)![1]!);
 		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
 		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},

@@ -1,6 +1,5 @@
 /** Servers are down in turn while a heal is stuck, and the admin admits writes, so that two servers each miss changes. */
 import assert from 'node:assert/strict';
-import {createAdmin} from '../support/cluster/admin.ts';
 import {Cluster, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {runDoctor} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
@@ -50,8 +49,8 @@ soakTest(
 		for (const host of [cluster.host(1), cluster.host(2)])
 			t.regex(await waitForReasonLine(host, 'server-needed'), /\tStart hekafsd on h3 /);
 		const {remedy} = (await runDoctor(cluster.host(1))).findings.find(({code}) => code === 'server-needed')!;
-		t.is(remedy.on, 'h3');
-		t.is((await (await createAdmin(cluster.host(3))).bash(remedy.command!)).exitCode, 0);
+		t.regex(remedy.text, /^Start hekafsd on h3 /);
+		await cluster.start(cluster.host(3));
 		for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await cluster.host(1).run(['rm', ...MISSED.map(name => `${ROOT}/${name}`)]);
 		for (const host of cluster.lab.hosts) t.is(await listTree(host), original, host.name);

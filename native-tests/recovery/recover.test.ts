@@ -1,7 +1,7 @@
-/** `hfs_config recover` after each kind of loss, by the commands that `reason`, `doctor` and the guide print. */
+/** `hfs_config recover` after each kind of loss, by the commands that `reason` and the guide print. */
 import {createAdmin} from '../support/cluster/admin.ts';
 import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
-import {runDoctor} from '../support/cluster/doctor.ts';
+import {runDoctor, selectOwnFindings} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {
@@ -73,7 +73,7 @@ nativeTest(
 		t.regex(await runHfsConfig(h3, 'log', '--path', UID), /write/);
 		await waitForArchive(h3, 'brick,mirror');
 		await waitForArchive(h4, 'mirror');
-		const {findings} = await runDoctor(h4);
+		const findings = selectOwnFindings(await runDoctor(h4));
 		t.deepEqual(
 			findings.map(({code}) => code),
 			['node-unresponsive', 'node-unresponsive'],

@@ -146,8 +146,8 @@ soakTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and ca
 	});
 	t.regex(cluster.readDaemonOutput(h1), /no progress: \S+\/stuck: the file's extended attributes exceed/);
 	t.regex(await runHfsConfig(h1, 'plan'), /\/stuck is not being healed/);
-	const findings = (await runDoctor(h1)).findings.filter(({code}) => code.startsWith('heal'));
-	t.like(findings, [{code: 'heal-stalled', remedy: {command: 'hfs_config plan'}}, undefined]);
+	const {findings} = await runDoctor(h1);
+	t.regex(findings.find(({code}) => code === 'heal-stalled')?.remedy.text ?? '', /`hfs_config plan`/);
 	await inTree(cluster.host(SERVERS), 'setfattr -x user.big stuck');
 	await cluster.waitUntilHealed();
 });

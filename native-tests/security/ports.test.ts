@@ -1,7 +1,7 @@
 /** An unprivileged user listens on a port of a config server before hekafsd starts. */
 import {type Finding} from '../../src/cli/doctor/finding.ts';
 import {ROOT, SENTINELS, waitForSentinel} from '../support/cluster/cluster.ts';
-import {runDoctor} from '../support/cluster/doctor.ts';
+import {runDoctor, selectOwnFindings} from '../support/cluster/doctor.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {asNobody} from '../support/programs.ts';
@@ -16,8 +16,8 @@ const getCluster = sharedCluster(bySize({small: 2, full: 3}));
 const OCCUPY = `process.title = process.argv[2];
 require('node:http').createServer((_, response) => response.end()).listen(Number(process.argv[1]), () => console.log('listening'));`;
 
-const findPortFinding = async (host: Host): Promise<Finding | undefined> =>
-	(await runDoctor(host)).findings.find(({code}) => code === 'port-in-use');
+const findPortFinding = async (host: Host, reason: string): Promise<Finding | undefined> =>
+	(await runDoctor(host)).findings.find(({code}) => code === reason);
 
 for (const [port, name, reason] of [
 	[8080, 'hekafsd', 'port-in-use'],
@@ -33,7 +33,10 @@ for (const [port, name, reason] of [
 			await using occupant = await h2.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);
 			await occupant.waitForOutput(/listening/);
 			const named = `${port} is in use by ${name} (process ${occupant.pid}, uid 65534)`;
-			t.true((await findPortFinding(h2))?.text.includes(named), 'doctor names it while hekafsd is down');
+			t.true(
+				(await findPortFinding(h2, reason))?.text.includes(named),
+				'doctor names it while hekafsd is down',
+			);
 
 			await cluster.start(h2);
 			await waitForSentinel(h2, 'writable', true);
@@ -48,19 +51,16 @@ for (const [port, name, reason] of [
 			);
 
 			const [local, remote] = await Promise.all([runDoctor(h2), runDoctor(h1)]);
+			t.deepEqual(selectOwnFindings(local), []);
 			for (const [{findings}, on] of [
 				[local, null],
 				[remote, 'h2'],
 			] as const)
-				t.deepEqual(
-					findings.map(({code, remedy}) => [code, remedy.on]),
-					[['port-in-use', on]],
-					JSON.stringify(findings),
-				);
-			t.true(local.findings[0]!.text.includes(named));
+				t.is(findings.find(({code}) => code === reason)?.remedy.on, on, JSON.stringify(findings));
+			t.true(local.findings.find(({code}) => code === reason)!.text.includes(named));
 
-			await h2.shell(local.findings[0]!.remedy.command!);
+			await h2.run(['kill', String(occupant.pid)]);
 			await cluster.waitUntilHealed();
-			t.is(await findPortFinding(h2), undefined);
+			t.is(await findPortFinding(h2, reason), undefined);
 		},
 	);

@@ -19,14 +19,14 @@ export const DOCTOR_CHECKS = {
 	versions: 'Software versions across nodes',
 	xattr: 'Extended attribute support',
 	mounts: 'Mounts',
-	agreement: 'Server set, markers and heals',
+	agreement: 'Reasons that the nodes report',
 } as const;
 export type CheckName = keyof typeof DOCTOR_CHECKS;
 
 /** A problem breaks something now or at the next start. A warning should be fixed before it becomes a problem. */
 export type Severity = 'problem' | 'warning';
 
-/** A code is a status reason, a finding, or both with the same meaning. */
+/** A code is a status reason or a finding of the doctor. It is both if the doctor finds cases that no node reports. */
 export interface CatalogueEntry {
 	/** Whether writes are refused, the filesystem is degraded but writable, or the reason only accompanies others. */
 	readonly reason?: 'refusing' | 'degraded' | 'detail';
@@ -34,8 +34,6 @@ export interface CatalogueEntry {
 	/** The code's row in docs/guides/TROUBLESHOOTING.md, in Markdown. */
 	readonly help: readonly [cause: string, remedy: string];
 }
-
-const WRITES_REFUSED = 'every affected node refuses writes';
 
 /** All codes, with the findings in repair order. Scripts depend on them, so do not rename or reuse one. */
 export const CATALOGUE = {
@@ -49,7 +47,6 @@ export const CATALOGUE = {
 	},
 	'duplicate-node': {
 		reason: 'refusing',
-		finding: ['keys', 'problem', 'this machine runs no brick and refuses writes'],
 		help: [
 			'This machine is a clone of a running node.',
 			'[Give it a new identity](NODES.md#a-cloned-machine).',
@@ -57,7 +54,6 @@ export const CATALOGUE = {
 	},
 	'node-cloned': {
 		reason: 'degraded',
-		finding: ['keys', 'problem', 'the clone holds the key of a member, and gets no updates'],
 		help: [
 			'Another machine is a clone of this node.',
 			'[Give the clone a new identity](NODES.md#a-cloned-machine).',
@@ -105,16 +101,10 @@ export const CATALOGUE = {
 	},
 	'quota-exceeded': {
 		reason: 'degraded',
-		finding: ['disk', 'problem', 'the node cannot update its mirror, and a brick on that disk is withdrawn'],
 		help: ['The quota for a brick or state directory is exceeded.', 'Raise the quota, or remove files.'],
 	},
 	'disk-failing': {
 		reason: 'degraded',
-		finding: [
-			'disk',
-			'problem',
-			'the node cannot update its mirror, and a brick on that disk is withdrawn or delays all writes',
-		],
 		help: [
 			'A local disk is stalled, read-only or failing.',
 			'See [A bad disk or link](#a-bad-disk-or-link).',
@@ -154,11 +144,6 @@ export const CATALOGUE = {
 	},
 	'glusterd-reset': {
 		reason: 'degraded',
-		finding: [
-			'glusterd',
-			'problem',
-			'the filesystem works, but the node learns of no new members and cannot admit any',
-		],
 		help: [
 			'glusterd has lost its UUID or its peers.',
 			'[Restore them](NODES.md#an-emptied-glusterd-directory).',
@@ -172,14 +157,6 @@ export const CATALOGUE = {
 		],
 		help: ["glusterd has a node's old address.", '`hfs_config repair-glusterd`.'],
 	},
-	'not-a-member': {
-		finding: [
-			'glusterd',
-			'problem',
-			'the config servers revoke the key of a detached node, which then cannot mount the filesystem',
-		],
-		help: ['This node was detached.', '[Probe and join](NODES.md#adding-a-node) it.'],
-	},
 	'hekafsd-down': {
 		finding: ['hekafsd', 'problem', 'nothing is mounted, and the brick of this node counts as down'],
 		help: ['`hekafsd` is not running here.', 'Start it.'],
@@ -190,11 +167,6 @@ export const CATALOGUE = {
 	},
 	'address-changed': {
 		reason: 'refusing',
-		finding: [
-			'names',
-			'problem',
-			'the other nodes do not reach that node, and a config server counts as down',
-		],
 		help: [
 			'A node has a new address or name. Only a config server that has moved refuses writes.',
 			'[Record the address](NODES.md#a-new-address-or-name).',
@@ -273,10 +245,6 @@ export const CATALOGUE = {
 		finding: ['ports', 'problem', 'hekafsd or its brick cannot listen, so other nodes cannot reach it'],
 		help: ['Another process holds a HekaFS port.', 'Stop the named process.'],
 	},
-	'brick-unreachable': {
-		finding: ['ports', 'problem', 'new writes are not replicated to that server'],
-		help: ["A peer's brick is not listening.", '`hfs_config heal` there; check `brick-port`.'],
-	},
 	'clock-differs': {
 		finding: ['clocks', 'problem', 'file times and the log are wrong'],
 		help: ['A clock is off by more than 10 s.', 'Set it, and enable time synchronization.'],
@@ -347,12 +315,10 @@ export const CATALOGUE = {
 	},
 	'no-filesystem': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'there is nothing to mount'],
 		help: ['No node has a filesystem.', '`hfs_config serve`, then `hfs_config init`.'],
 	},
 	'no-members': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'there is no node from which to mount the filesystem'],
 		help: [
 			'The node has no peers and is not a server.',
 			'[Join](NODES.md#adding-a-node), or `hfs_config serve` for a new cluster.',
@@ -360,17 +326,12 @@ export const CATALOGUE = {
 	},
 	'not-joined': {
 		reason: 'refusing',
-		finding: [
-			'agreement',
-			'problem',
-			'a node without a listed key can neither mount the filesystem nor serve it',
-		],
 		help: ['The node has not joined, or its key is revoked.', '[Join](NODES.md#adding-a-node).'],
 	},
 	'peer-untrusted': {
 		reason: 'detail',
 		finding: [
-			'agreement',
+			'keys',
 			'warning',
 			'that peer gets no data; if it is a config server, its brick counts as down',
 		],
@@ -378,42 +339,34 @@ export const CATALOGUE = {
 	},
 	'two-filesystems': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['Members use different filesystems.', 'See [Two filesystems](#two-filesystems).'],
 	},
 	'filesystem-differs': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['The metadata names another filesystem.', 'See [Two filesystems](#two-filesystems).'],
 	},
 	'marker-missing': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['A server has no marker.', '[Restore it](#repair-by-hand), even to retire the server.'],
 	},
 	'marker-foreign': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['A marker names a node outside the set.', '[Delete it](#repair-by-hand).'],
 	},
 	'marker-invalid': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['A marker cannot be parsed.', '[Fix or delete it](#repair-by-hand).'],
 	},
 	'markers-unreadable': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', WRITES_REFUSED],
 		help: ['`.hekafs/set` is missing or invalid.', 'If the servers are up, [restore it](#repair-by-hand).'],
 	},
 	'epoch-differs': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'a node that has mounted an older set refuses writes'],
 		help: ['The node has mounted another server set.', 'Wait, then see `hfs_config plan`.'],
 	},
 	'server-needed': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'the affected files are unusable until that server returns'],
 		help: [
 			'Servers were down in turn, and the running ones have each missed changes.',
 			'Start the server that the reason names. If it is lost, [recover](RECOVERY.md#recovering-a-cluster).',
@@ -421,7 +374,6 @@ export const CATALOGUE = {
 	},
 	'no-healed-quorum': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'writes wait for the heal, and are then refused'],
 		help: [
 			'A server is down, and another has yet to be healed.',
 			'Wait, or see [A heal that blocks writes](#a-heal-that-blocks-writes).',
@@ -429,7 +381,6 @@ export const CATALOGUE = {
 	},
 	'no-quorum': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'writes are refused, and reads are served from the local mirror'],
 		help: [
 			'Too few servers are up.',
 			'Start them or fix the network. If they are lost, [recover](RECOVERY.md#recovering-a-cluster).',
@@ -437,7 +388,6 @@ export const CATALOGUE = {
 	},
 	'no-space': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'creating or writing a file fails on every node'],
 		help: [
 			'Too few servers have disk space. Removing and renaming still work.',
 			'See [A full disk](#a-full-disk).',
@@ -445,17 +395,14 @@ export const CATALOGUE = {
 	},
 	'mount-failed': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'this node can neither read nor write the filesystem'],
 		help: ['The private GlusterFS mount failed.', 'See `hfs_config plan` and `client.log`.'],
 	},
 	'mount-unresponsive': {
 		reason: 'refusing',
-		finding: ['agreement', 'problem', 'file operations on this node block until they time out'],
 		help: ['The private mount hangs.', 'Wait 15 s, or `hfs_config remount`.'],
 	},
 	'brick-down': {
 		reason: 'degraded',
-		finding: ['agreement', 'problem', 'redundancy is reduced until the brick is running again'],
 		help: [
 			'The local brick is not running.',
 			'Fix the stated cause, or [rebuild it](#a-lost-or-damaged-brick).',
@@ -463,17 +410,14 @@ export const CATALOGUE = {
 	},
 	'server-down': {
 		reason: 'degraded',
-		finding: ['agreement', 'warning', 'redundancy is reduced until the server is back'],
 		help: ['A config server is down.', 'Start `hekafsd` there, or [retire it](NODES.md#a-dead-server).'],
 	},
 	'split-brain': {
 		reason: 'degraded',
-		finding: ['agreement', 'problem', 'the affected files cannot be read'],
 		help: ['Replicas conflict.', 'See [Split brain](#split-brain).'],
 	},
 	'write-reverted': {
 		reason: 'degraded',
-		finding: ['agreement', 'problem', 'programs read an outdated content of the affected files'],
 		help: [
 			'A heal has left a file with older content than its last acknowledged version.',
 			'Run the `restore` command that `hfs_config status` and the log print, or `touch` the file to accept it.',
@@ -481,7 +425,6 @@ export const CATALOGUE = {
 	},
 	'replicas-differ': {
 		reason: 'degraded',
-		finding: ['agreement', 'problem', 'nodes may read different contents of the affected files'],
 		help: [
 			'A scrub found replicas that differ.',
 			'Wait a minute, then see [Damaged replicas](#damaged-replicas).',
@@ -489,7 +432,6 @@ export const CATALOGUE = {
 	},
 	'heals-pending': {
 		reason: 'degraded',
-		finding: ['agreement', 'warning', 'some files have fewer up-to-date replicas until the heals finish'],
 		help: [
 			'Replicas are being healed or checked.',
 			'Wait, or `hfs_config heal`. The servers log stuck files as `still pending`.',
@@ -497,7 +439,6 @@ export const CATALOGUE = {
 	},
 	'heal-stalled': {
 		reason: 'degraded',
-		finding: ['agreement', 'warning', 'some files have fewer up-to-date replicas, and reads are slower'],
 		help: [
 			'A heal makes no progress; the reason gives the cause.',
 			'`hfs_config plan` on that server lists the files and remedies, as does its log.',
@@ -505,7 +446,6 @@ export const CATALOGUE = {
 	},
 	'calls-failing': {
 		reason: 'degraded',
-		finding: ['agreement', 'warning', 'programs on that node get errors for valid calls'],
 		help: [
 			'A valid call has failed on this node in the last 12 s; the reason gives the error and its cause.',
 			'See the other codes, and the log of `hekafsd` here and on the servers.',
@@ -513,13 +453,11 @@ export const CATALOGUE = {
 	},
 	'mirror-incomplete': {
 		reason: 'degraded',
-		finding: ['agreement', 'warning', 'without quorum, this node would serve outdated files'],
 		help: [
 			'The mirror exceeds its limit, or the disk is full.',
 			'Remove the largest files, which the reason names, or raise `--mirror-limit`; or free space.',
 		],
 	},
-	// These reasons are not findings: they are transient, only add detail to another reason, or have a dedicated check.
 	starting: {reason: 'refusing', help: ['`hekafsd` is starting.', 'Wait.']},
 	'not-reached': {
 		reason: 'degraded',
@@ -560,11 +498,7 @@ type Code = keyof typeof CATALOGUE;
 type CodeWith<Field> = {[C in Code]: Field extends keyof (typeof CATALOGUE)[C] ? C : never}[Code];
 export type ReasonCode = CodeWith<'reason'>;
 export type FindingCode = CodeWith<'finding'>;
-export type FindingReasonCode = ReasonCode & FindingCode;
-
-/** Whether the doctor reports a code. */
-export const isFindingCode = (code: Code): code is FindingCode => 'finding' in CATALOGUE[code];
 
 const CODES = Object.keys(CATALOGUE) as readonly Code[];
 export const REASON_CODES = CODES.filter((code): code is ReasonCode => 'reason' in CATALOGUE[code]);
-export const FINDING_CODES = CODES.filter(isFindingCode);
+export const FINDING_CODES = CODES.filter((code): code is FindingCode => 'finding' in CATALOGUE[code]);

@@ -10,8 +10,6 @@ export interface PeerClaim {
 	readonly uuid: NodeUuid;
 	readonly version: string;
 	readonly filesystemId: FilesystemId | null;
-	/** The peers of its glusterd. */
-	readonly peers: readonly NodeUuid[];
 }
 
 /** The fields that the status reports of all versions have. */
@@ -19,7 +17,6 @@ const claimSchema = z.object({
 	node: z.object({uuid: nodeUuidSchema}),
 	version: z.string().transform(text => sanitizeText(text, 32)),
 	filesystemId: filesystemIdSchema.nullable(),
-	members: z.array(z.object({uuid: nodeUuidSchema})),
 });
 
 /**
@@ -30,6 +27,6 @@ const claimSchema = z.object({
 export const parsePeerClaim = (body: Uint8Array): PeerClaim | null => {
 	const decoded = decodeJson(body, claimSchema, MAX_REPORT_BYTES);
 	if (!decoded.ok) return null;
-	const {node, version, filesystemId, members} = decoded.value;
-	return {uuid: node.uuid, version, filesystemId, peers: members.map(({uuid}) => uuid)};
+	const {node, version, filesystemId} = decoded.value;
+	return {uuid: node.uuid, version, filesystemId};
 };

@@ -22,9 +22,10 @@ const MOUNT_DIRECTLY =
 const START_COMMANDS = '`systemctl start hekafsd`, or `hekafsd --daemonize` without systemd';
 /** The remedy for two filesystems among the members of one cluster. */
 export const TWO_FILESYSTEMS_REMEDY =
-	'Run `hfs_config recover --keep` on a node of the filesystem to keep. The nodes of the other one then archive their bricks and mirrors, and switch over.';
-const joinRemedy = (member: string): string =>
-	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node.`;
+	'Run `hfs_config recover --keep` on a node of the filesystem to keep, normally the one that most nodes use. The nodes of the other one then archive their bricks and mirrors, and switch over.';
+/** The remedy for a node that has to join. Each parameter is a name, or a phrase such as `this node`. */
+export const joinRemedy = (member: string, joining = 'this node'): string =>
+	`Run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on ${joining}.`;
 
 /** The remedy for each fault that withdraws a brick. */
 const FAULT_REMEDIES = {
@@ -124,7 +125,7 @@ export const reasonFor = {
 			revocation === undefined
 				? "the cluster's keyring does not list the key of this node"
 				: `the key of this node was revoked at ${revocation.at} (${revocation.cause})`,
-			`To rejoin, check that \`gluster peer status\` on a member lists this node. ${joinRemedy('that member')}`,
+			`To rejoin, check that \`gluster peer status\` on a member lists this node; if not, run \`gluster peer probe HOST\` there, with this node's name. ${joinRemedy('that member')}`,
 		),
 	mountUnresponsive: (timeoutMs: number) =>
 		reason(
@@ -244,7 +245,9 @@ export const reasonFor = {
 		reason(
 			'brick-down',
 			`this node is a config server, but its brick is not running: ${problem}`,
-			'Wait: hekafsd restarts the brick. If this persists, check the brick log in /var/log/hekafs. If the disk or its files are lost, run `hfs_config serve --rebuild`, which archives the old brick and fills a new one from the other servers.',
+			port !== undefined
+				? 'Stop that process; hekafsd then starts the brick. If the process needs the port, set another `--brick-port`, restart hekafsd, and run `hfs_config serve --rebuild`.'
+				: 'Wait: hekafsd restarts the brick. If this persists, check the brick log in /var/log/hekafs. If the disk or its files are lost, run `hfs_config serve --rebuild`, which archives the old brick and fills a new one from the other servers.',
 			port === undefined ? {cause: 'start-failed'} : {cause: 'port-in-use', subject: {port}},
 		),
 	brickFull: (directory: string) =>
@@ -404,7 +407,7 @@ export const reasonFor = {
 		reason(
 			'peer-untrusted',
 			`peer ${name} is not trusted: ${problem}`,
-			`Run \`hfs_config token\` on a member, then \`hfs_config join TOKEN\` on ${name}, which needs HekaFS 0.3 or later. If ${name} was reinstalled or reset, run \`hfs_config doctor\` instead.`,
+			`${joinRemedy('a member', name)} That needs HekaFS 0.3 or later. If ${name} was reinstalled or reset, follow the findings of \`hfs_config doctor\` instead.`,
 		),
 	/** @param problem Names the port and the process that holds it. */
 	portInUse: (problem: string, port: number) =>

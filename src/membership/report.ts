@@ -248,7 +248,7 @@ const text = (maxLength: number): z.ZodType<string> =>
 const count = z.number().int().min(0);
 const isKnownCode = (code: string): code is ReasonCode => (REASON_CODES as readonly string[]).includes(code);
 
-/** The doctor puts these values into commands, so they are validated instead of sanitized. */
+/** Scripts may put these values into commands, so they are validated instead of sanitized. */
 const subjectSchema = z
 	.object({
 		node: nodeUuidSchema,

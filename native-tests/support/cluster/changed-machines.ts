@@ -3,7 +3,7 @@ import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../../src/cli/doctor/finding.ts';
 import {createAdmin} from './admin.ts';
 import {type Cluster, fetchStatus, ROOT, SENTINELS, waitForCompleteMirror} from './cluster.ts';
-import {runDoctor} from './doctor.ts';
+import {runDoctor, selectOwnFindings} from './doctor.ts';
 import {readDocumentedCommands} from '../documents/documented.ts';
 import {type Host} from '../lab/lab-host.ts';
 import {countConnectedPeers} from '../lab/lab.ts';
@@ -59,15 +59,13 @@ export const waitForAdvice = async (
 	return {line, command: /`([^`]+)`/.exec(line.split('\t')[2]!)![1]!};
 };
 
-/** Asserts that the doctor has exactly one finding, and returns it. */
+/** Asserts that the doctor reports a code, as a finding or as a reason, and has no other finding of its own. */
 export const expectOnlyFinding = async (t: ExecutionContext, host: Host, code: string): Promise<Finding> => {
-	const {findings} = await runDoctor(host);
-	t.deepEqual(
-		findings.map(each => each.code),
-		[code],
-		JSON.stringify(findings, null, 1),
-	);
-	return findings[0]!;
+	const diagnosis = await runDoctor(host);
+	const found = diagnosis.findings.find(each => each.code === code);
+	const others = selectOwnFindings(diagnosis).filter(each => each !== found);
+	t.deepEqual([found?.code, others], [code, []], JSON.stringify(diagnosis.findings, null, 1));
+	return found!;
 };
 
 /** Writes a file, a private directory and a symbolic link. */

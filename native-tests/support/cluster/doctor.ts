@@ -1,4 +1,5 @@
 /** Runs `hfs_config doctor` on a host of the lab. */
+import {type Finding} from '../../../src/cli/doctor/finding.ts';
 import {type DiagnosisJson} from '../../../src/cli/inspect/doctor.ts';
 import {type Host} from '../lab/lab-host.ts';
 
@@ -14,3 +15,7 @@ export const runDoctor = async (host: Host): Promise<DiagnosisJson> => {
 	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);
 	return JSON.parse(stdout) as DiagnosisJson;
 };
+
+/** Returns the doctor's own findings, without the reasons of the nodes. */
+export const selectOwnFindings = ({findings}: DiagnosisJson): readonly Finding[] =>
+	findings.filter(({check}) => check !== 'agreement');

@@ -7,12 +7,9 @@ import {type LocalNodeObservation} from './observations.ts';
 export const hfsConfigCommand = ({run, runIsDefault}: LocalNodeObservation, command: string): string =>
 	runIsDefault ? `hfs_config ${command}` : `hfs_config --run ${shellQuote(run)} ${command}`;
 
-/**
- * Builds a command that issues a token and prints the `hfs_config join` command for the other node.
- * @param self Omit for a command that runs on another node.
- */
-export const printJoinCommand = (self?: LocalNodeObservation): string =>
-	`token=$(${self === undefined ? 'hfs_config token' : hfsConfigCommand(self, 'token')}) && echo "hfs_config join $token"`;
+/** Builds a command that issues a token and prints the `hfs_config join` command for the other node. */
+export const printJoinCommand = (self: LocalNodeObservation): string =>
+	`token=$(${hfsConfigCommand(self, 'token')}) && echo "hfs_config join $token"`;
 
 /**
  * Builds the command that starts hekafsd on this node.
@@ -78,14 +75,3 @@ export const openPortCommand = (
 			return undefined;
 	}
 };
-
-/**
- * Wraps a command so that it runs on a temporary GlusterFS mount, bypassing the overlay and all its checks.
- * @param action A shell command in which `$d` is the root of the volume.
- */
-export const directMountCommand = (self: LocalNodeObservation, action: string): string =>
-	[
-		`d=$(mktemp -d) && ${hfsConfigCommand(self, 'volfile')} > ~/hekafs.vol && glusterfs -f ~/hekafs.vol $d &&`,
-		'  for i in $(seq 100); do [ -d $d/.hekafs/markers ] && break; sleep 0.2; done &&',
-		`  ${action}; umount $d && rmdir $d`,
-	].join('\n');

@@ -1,132 +1,66 @@
 /** Turns observations into a diagnosis. Pure; never throws. */
 import {parseNodeUuid} from '../../membership/ids.ts';
-import {checkAgreement} from './examine-agreement.ts';
-import {checkIdentity, dropIdentityConsequences} from './examine-identity.ts';
+import {checkAddressFamily} from './examine-address-family.ts';
 import {checkMachine, combineResults} from './examine-machine.ts';
 import {checkMembers} from './examine-members.ts';
-import {checkLocalPorts, checkAddressFamily} from './examine-ports.ts';
+import {checkReasons} from './examine-reasons.ts';
+import {checkReports} from './examine-reports.ts';
 import {checkKeys} from './examine-trust.ts';
 import {type Finding, type UncheckedItem} from './finding.ts';
 import {type Observations} from './observations.ts';
-import {type CheckName, DOCTOR_CHECKS, FINDING_CODES, type FindingCode} from '../../membership/catalogue.ts';
+import {type CheckName, DOCTOR_CHECKS, FINDING_CODES} from '../../membership/catalogue.ts';
+
+type Code = Finding['code'];
 
 /** Faults of a path, with which any port check or request can time out. */
-const BAD_LINK: readonly FindingCode[] = ['packet-loss', 'mtu-mismatch'];
+const BAD_LINK: readonly Code[] = ['packet-loss', 'mtu-mismatch'];
 
-/** Findings that make a node unreachable, and therefore also explain why its brick is down. */
-const NODE_UNREACHABLE: readonly FindingCode[] = [
-	...BAD_LINK,
-	'link-down',
-	'address-wrong',
-	'ipv6-disabled',
-	'hekafsd-unresponsive',
-	'peer-untrusted',
-	'port-in-use',
-	'node-isolated',
-	'node-replaced',
-	'node-unresponsive',
-	'peer-down',
-	'port-blocked',
-	'route-blocked',
-	'brick-unreachable',
-	'brick-down',
-	'disk-failing',
-	'quota-exceeded',
-];
-
-/** Findings about servers that may never return. They do not hide the loss of quorum, whose remedy is the way out. */
-const MAYBE_LOST: readonly FindingCode[] = [
-	'node-isolated',
-	'node-replaced',
-	'node-unresponsive',
-	'peer-down',
-];
-
-/** For each finding, the root causes that suppress it, regardless of their subject. */
-const SUPPRESSED_BY: Partial<Record<FindingCode, readonly FindingCode[]>> = {
-	'node-isolated': ['route-blocked', ...BAD_LINK],
+/** For each of the doctor's own findings, the root causes that suppress it, regardless of their subject. */
+const SUPPRESSED_BY: Partial<Record<Code, readonly Code[]>> = {
+	'name-unresolved': ['address-changed'],
+	'node-isolated': ['route-blocked', 'address-changed', ...BAD_LINK],
 	'port-blocked': ['packet-loss', 'ipv6-disabled'],
 	// Any other cause of an unreachable node is more specific.
-	'link-down': [...NODE_UNREACHABLE, 'name-unresolved'],
-	// A local network fault must not lead to advice to retire another node.
-	'node-unresponsive': ['node-isolated', 'packet-loss'],
-	// In these cases the other nodes report this node as down. Servers that are really down are found by the port
-	// checks.
-	'server-down': ['ipv6-disabled', 'node-isolated', 'hekafsd-down', 'not-a-member', ...BAD_LINK],
-	'no-quorum': [...NODE_UNREACHABLE.filter(code => !MAYBE_LOST.includes(code)), 'not-a-member'],
-	'server-needed': BAD_LINK,
-	'no-healed-quorum': BAD_LINK,
-	'epoch-differs': ['not-a-member'],
-	'not-joined': ['not-a-member'],
-	'heal-stalled': ['disk-full', 'inodes-full'],
-	'heals-pending': [
-		...NODE_UNREACHABLE,
-		'heal-stalled',
-		'server-down',
+	'link-down': [
+		...BAD_LINK,
 		'name-unresolved',
-		'disk-full',
-		'inodes-full',
-	],
-	'mount-failed': [
-		...NODE_UNREACHABLE,
-		'not-a-member',
-		'no-quorum',
-		'name-unresolved',
-		'fuse-missing',
-		'glusterfs-shadowed',
-		'program-missing',
-	],
-	'mount-unresponsive': [...NODE_UNREACHABLE, 'no-quorum'],
-	'markers-unreadable': [
-		...NODE_UNREACHABLE,
-		'no-quorum',
-		'mount-failed',
-		'mount-unresponsive',
-		'not-a-member',
-	],
-	'mirror-incomplete': ['disk-failing', 'quota-exceeded', 'disk-full', 'inodes-full'],
-	'brick-down': ['disk-full', 'inodes-full', 'glusterfs-shadowed', 'program-missing'],
-	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
-	'no-members': ['glusterd-down', 'not-joined', 'not-a-member'],
-	'no-filesystem': [
-		'not-joined',
 		'address-wrong',
-		'not-a-member',
-		'glusterd-down',
+		'ipv6-disabled',
+		'hekafsd-unresponsive',
+		'peer-untrusted',
+		'port-in-use',
+		'node-isolated',
+		'node-replaced',
 		'node-unresponsive',
 		'peer-down',
 		'port-blocked',
-		'name-unresolved',
+		'route-blocked',
+		'brick-down',
 	],
+	// A local network fault must not lead to advice to detach another node.
+	'node-unresponsive': ['node-isolated', 'packet-loss'],
+	'node-replaced': ['glusterd-reset'],
+	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
 };
 
-/** Extracts the UUIDs from a subject of the form `UUID`, `UUID:port` or `UUID:UUID`. */
-const parseSubjectNodes = (subject: string): readonly string[] => subject.split(':');
+/** The checks whose findings about a node are consequences if that node was cloned or has moved. */
+const IDENTITY_CHECKS: ReadonlySet<CheckName> = new Set(['keys', 'glusterd', 'names', 'routes', 'ports']);
 
-/**
- * Drops findings that are only consequences of another finding, such as the brick and pending heals of an unreachable
- * node.
- */
+/** Drops the doctor's own findings that are only consequences of another finding. The nodes' reasons are all kept. */
 const selectRootCauses = (findings: readonly Finding[]): readonly Finding[] => {
 	// A client that has not joined yet causes no other finding.
 	const causes = findings.filter(({code, severity}) => code !== 'peer-untrusted' || severity === 'problem');
 	const codes = new Set(causes.map(({code}) => code));
-	const unreachable = new Set(
-		causes
-			.filter(({code}) => NODE_UNREACHABLE.includes(code))
-			.flatMap(({subject}) => parseSubjectNodes(subject)),
-	);
-	return findings.filter(({code, subject}) => {
-		if (code === 'server-down' && (unreachable.has(subject) || codes.has('name-unresolved'))) return false;
+	const misplaced = findings
+		.filter(({code}) => code === 'duplicate-node' || code === 'address-changed')
+		.map(({subject}) => subject);
+	return findings.filter(({code, check, subject}) => {
+		// The remedies, such as probing the machine or removing the node, would do harm.
+		if (IDENTITY_CHECKS.has(check) && misplaced.some(uuid => subject.includes(uuid))) return false;
 		// The subject of the local hekafsd is the host name, and no link explains why it does not respond.
 		if (code === 'hekafsd-unresponsive' && parseNodeUuid(subject) !== undefined)
 			return !BAD_LINK.some(cause => codes.has(cause));
-		if (code === 'brick-unreachable')
-			return !findings.some(
-				item =>
-					['brick-down', 'disk-failing', 'quota-exceeded'].includes(item.code) && item.subject === subject,
-			);
-		return SUPPRESSED_BY[code]?.some(cause => cause !== code && codes.has(cause)) !== true;
+		return SUPPRESSED_BY[code]?.some(cause => codes.has(cause)) !== true;
 	});
 };
 
@@ -137,7 +71,7 @@ const deduplicateUnchecked = (unchecked: readonly UncheckedItem[]): readonly Unc
 	);
 
 export interface Diagnosis {
-	/** In repair order: causes come before their consequences. */
+	/** The doctor's own findings, with causes before their consequences, and then the nodes' reasons. */
 	readonly findings: readonly Finding[];
 	readonly unchecked: readonly UncheckedItem[];
 	/** The checks that apply to this node's backend, in display order. */
@@ -176,15 +110,20 @@ export const diagnose = (observed: Observations): Diagnosis => {
 	const all = combineResults([
 		checkMachine(observed),
 		checkKeys(observed),
-		checkIdentity(observed),
-		checkLocalPorts(observed),
 		checkAddressFamily(observed),
 		checkMembers(observed),
-		checkAgreement(observed),
+		checkReports(observed),
+		checkReasons(observed),
 	]);
-	const findings = mergeDuplicates(
-		selectRootCauses(dropIdentityConsequences(all.findings, observed)),
-	).toSorted((a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code));
+	const causes = selectRootCauses(all.findings);
+	const isReason = ({check}: Finding): boolean => check === 'agreement';
+	const order: readonly Code[] = FINDING_CODES;
+	const findings = [
+		...mergeDuplicates(causes.filter(finding => !isReason(finding))).toSorted(
+			(a, b) => order.indexOf(a.code) - order.indexOf(b.code),
+		),
+		...causes.filter(isReason),
+	];
 	const unchecked = deduplicateUnchecked(all.unchecked);
 	const applicable = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
 		check => observed.self.backend === 'gluster' || LOCAL_BACKEND_CHECKS.has(check),

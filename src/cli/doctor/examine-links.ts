@@ -82,7 +82,7 @@ export const checkLinks = (
 };
 
 /** Whether the reporting node's mount is connected to a config server. */
-export const seesServer = ({servers}: StatusReport, server: string): boolean =>
+const seesServer = ({servers}: StatusReport, server: string): boolean =>
 	servers.some(({uuid, up}) => uuid === server && up);
 
 type NamedNode = {readonly uuid: NodeUuid; readonly name: string};
@@ -91,12 +91,7 @@ type NamedNode = {readonly uuid: NodeUuid; readonly name: string};
  * Builds the finding for two running nodes without a connection. It is the same in either order.
  * @param witness A node that reaches both.
  */
-export const linkDownFinding = (
-	one: NamedNode,
-	other: NamedNode,
-	witness: string,
-	on: string | null,
-): Finding => {
+const linkDownFinding = (one: NamedNode, other: NamedNode, witness: string, on: string | null): Finding => {
 	const [a, b] = [one, other].toSorted((x, y) => x.name.localeCompare(y.name)) as [NamedNode, NamedNode];
 	const advice = `Check the routes, switches and firewalls between ${a.name} and ${b.name}. Both are running, so do not retire either.`;
 	const command = `ping -c 3 -W 2 ${shellQuote(other.name)}`;
@@ -124,4 +119,22 @@ export const explainByWitness = (
 	if (self.uuid === null || witnesses.length === 0 || !witnesses.every(({isConnected}) => isConnected))
 		return undefined;
 	return linkDownFinding({uuid: self.uuid, name: self.hostname}, {uuid, name}, witnesses[0]!.witness, null);
+};
+
+/** Finds the members that report a config server as down, although this node reaches its brick and its hekafsd. */
+export const checkLinksBetweenMembers = ({report: own, members}: Observations): DoctorCheckResult => {
+	if (own.kind === 'unseen' || members.kind === 'unseen') return withFindings();
+	const reached = members.value.filter(
+		({uuid, brick, report}) =>
+			brick?.result === 'open' && report.kind === 'seen' && seesServer(own.value, uuid),
+	);
+	const findings = members.value.flatMap(member =>
+		(member.report.kind === 'seen' ? member.report.value.reasons : []).flatMap(({code, subject}) =>
+			reached
+				.filter(({uuid}) => code === 'server-down' && uuid === subject?.node)
+				.map(server => linkDownFinding(member, server, 'this node', member.name)),
+		),
+	);
+	// Two servers report each other.
+	return withFindings(...new Map(findings.map(finding => [finding.subject, finding])).values());
 };

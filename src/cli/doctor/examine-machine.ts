@@ -242,6 +242,21 @@ const checkGlusterd = ({glusterd: observed, self}: Observations): DoctorCheckRes
 		return withFindings(createFinding('glusterd-down', self.hostname, service.problem, remedy));
 	});
 
+const checkGlusterdAddresses = ({outdatedPeers = [], self}: Observations): DoctorCheckResult =>
+	outdatedPeers.length === 0
+		? PASSED
+		: withFindings(
+				createFinding(
+					'glusterd-outdated',
+					self.uuid ?? self.hostname,
+					`glusterd on this node still has the old ${outdatedPeers.length === 1 ? 'address' : 'addresses'} ${outdatedPeers.join(', ')}`,
+					localRemedy(
+						hfsConfigCommand(self, 'repair-glusterd'),
+						'Update the addresses. This restarts glusterd, and with it the bricks of any data volumes on this node.',
+					),
+				),
+			);
+
 /** @param kill Shell prefix that kills the running hekafsd; empty if none is running. */
 const restartRemedy = (self: LocalNodeObservation, kill: string, text: string): Remedy => {
 	const start = startHekafsdCommand(self);
@@ -452,6 +467,7 @@ export const checkMachine = (observed: Observations): DoctorCheckResult => {
 						combineResults(list.map(program => checkProgram(program, observed.self))),
 					),
 					checkGlusterd(observed),
+					checkGlusterdAddresses(observed),
 				]
 			: []),
 		checkHekafsd(observed),

@@ -1,7 +1,4 @@
-/**
- * Checks the other members: reachability in both directions, clocks, versions, and whether they accept this node as a
- * member. Pure.
- */
+/** Checks the other members: reachability in both directions, keys, clocks and versions. Pure. */
 import {formatHostPort} from '../../membership/address.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type PortCheck, type ReachResponse} from '../../membership/reach.ts';
@@ -15,7 +12,7 @@ import {
 	REMOTE_START_HEKAFSD,
 } from './commands.ts';
 import {findWrongAddresses, wrongAddressFinding} from './examine-addresses.ts';
-import {checkLinks, explainByWitness} from './examine-links.ts';
+import {checkLinks, checkLinksBetweenMembers, explainByWitness} from './examine-links.ts';
 import {
 	withFindings,
 	isTestedGlusterfs,
@@ -25,9 +22,8 @@ import {
 	notChecked,
 } from './examine-machine.ts';
 import {
-	chooseIssuer,
+	explainNotJoined,
 	formatMemberName,
-	notJoinedFinding,
 	getLocalServerSet,
 	untrustedPeerFinding,
 } from './examine-trust.ts';
@@ -97,10 +93,12 @@ const httpRefusedFinding = (member: MemberObservation, observed: Observations): 
 	);
 };
 
-const brickRefusedFinding = (member: MemberObservation, {port}: PortCheck): Finding => {
+/** A brick that is not running is a reason of its own node, and needs no finding. */
+const checkRefusedBrick = (member: MemberObservation, {port}: PortCheck): readonly Finding[] => {
 	const {name, uuid, report, reach} = member;
-	if (report.kind === 'seen' && report.value.brick?.running === true)
-		return createFinding(
+	if (report.kind === 'unseen' || report.value.brick?.running !== true) return [];
+	return [
+		createFinding(
 			'port-blocked',
 			portSubject(uuid, port),
 			`port ${port}/tcp of ${formatMemberName(member)} refuses connections, but its brick is running: a firewall rejects them`,
@@ -109,13 +107,8 @@ const brickRefusedFinding = (member: MemberObservation, {port}: PortCheck): Find
 				reach.kind === 'seen' ? openPortCommand(reach.value.firewall, port) : undefined,
 				port,
 			),
-		);
-	return createFinding(
-		'brick-unreachable',
-		uuid,
-		`the brick of ${formatMemberName(member)} is not listening on port ${port}/tcp`,
-		remoteRemedy(name, 'hfs_config heal', 'Try to start the brick; the command reports any error.'),
-	);
+		),
+	];
 };
 
 const isUnresponsive = ({http, brick, glusterd}: MemberObservation): boolean =>
@@ -188,11 +181,11 @@ const checkOutbound = (
 	const all = [http, brick, glusterd].filter(port => port !== null);
 	if (all.every(({result}) => result === 'unresolved' || result === 'failed'))
 		return notChecked('ports', `${formatMemberName(member)}: ${http.problem}`);
-	// A node that is not a config server does not need to be retired, only detached.
-	const removalAdvice =
-		brick === null
-			? `\`gluster --mode=script peer detach ${name} force\`. This revokes its key; to return, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
-			: `\`hfs_config retire ${name}\``;
+	// The reason `server-down` has the advice for a lost config server.
+	const detachAdvice =
+		brick === null && mayRetire
+			? ` Only if it is permanently lost, run \`gluster --mode=script peer detach ${name} force\`. This revokes its key; to return, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\`.`
+			: '';
 	if (isUnresponsive(member))
 		return withFindings(
 			explainByWitness(member, observed) ??
@@ -200,10 +193,7 @@ const checkOutbound = (
 					'node-unresponsive',
 					uuid,
 					`${formatMemberName(member)} does not respond on any port`,
-					localRemedy(
-						null,
-						`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${removalAdvice}.` : ''}`,
-					),
+					localRemedy(null, `Check its power and network, for example with \`ping ${name}\`.${detachAdvice}`),
 				),
 		);
 	const findings = all
@@ -212,7 +202,7 @@ const checkOutbound = (
 	if (http.result === 'refused') findings.push(httpRefusedFinding(member, observed));
 	else if (isNotHekafsd(member)) findings.push(foreignListenerFinding(member));
 	else if (brick?.result === 'refused' && member.has === null)
-		findings.push(brickRefusedFinding(member, brick));
+		findings.push(...checkRefusedBrick(member, brick));
 	if (glusterd.result === 'refused')
 		findings.push(
 			createFinding(
@@ -304,40 +294,6 @@ const checkInbound = (member: MemberObservation, observed: Observations): Doctor
 			),
 		]);
 	});
-};
-
-/**
- * Whether a member's peer list lacks this node. The list may be empty, and is ignored, while the member's glusterd is
- * down.
- */
-const lacksPeer = ({report, claim, glusterd}: MemberObservation, self: NodeUuid): boolean => {
-	const peers = report.kind === 'seen' ? report.value.members.map(({uuid}) => uuid) : claim?.peers;
-	return glusterd.result === 'open' && peers?.includes(self) === false;
-};
-
-/**
- * Checks that the other nodes list this node as a peer. If a node is detached while it is down, its own glusterd does
- * not notice.
- */
-const checkPeerStatus = (
-	members: readonly MemberObservation[],
-	{self: {uuid, hostname}}: Observations,
-): DoctorCheckResult => {
-	const unaware = uuid === null ? [] : members.filter(member => lacksPeer(member, uuid));
-	const issuer = chooseIssuer(unaware);
-	if (issuer === undefined) return withFindings();
-	return withFindings(
-		createFinding(
-			'not-a-member',
-			uuid ?? hostname,
-			`this node is not a peer of glusterd on ${unaware.map(formatMemberName).join(', ')}: it was detached (\`gluster peer detach\`), possibly while it was down`,
-			remoteRemedy(
-				issuer.name,
-				`gluster peer probe ${shellQuote(hostname)} && ${printJoinCommand()}`,
-				'Probe this node again, then run the printed join command on this node.',
-			),
-		),
-	);
 };
 
 /** Clock skew above which file times and the log mislead, and the split-brain policy `newest` can choose wrongly. */
@@ -529,9 +485,12 @@ const checkPeers = (members: readonly MemberObservation[], observed: Observation
 	const isReplaced = ({uuid, claim}: MemberObservation): boolean =>
 		claim !== null && claim.uuid !== uuid && !observed.addresses.some(({holders}) => holders.includes(uuid));
 	const present = addressed.filter(member => !isReplaced(member));
-	const notJoined = notJoinedFinding(observed, present);
+	const {report} = observed;
+	const mustJoin =
+		explainNotJoined(observed) !== undefined ||
+		(report.kind === 'seen' && report.value.reasons.some(({code}) => code === 'not-joined'));
 	const hasKey = observed.keys.kind === 'seen' && ['member', 'no-keyring'].includes(observed.keys.value.kind);
-	const isTrusted = hasKey && notJoined === undefined;
+	const isTrusted = hasKey && !mustJoin;
 	const isInCluster = isTrusted && getLocalServerSet(observed) !== null;
 	const rejectsKeys = (member: MemberObservation): boolean => member.has !== null && !isNotHekafsd(member);
 	// The state of a peer that is neither a member nor a server does not matter to the cluster.
@@ -545,13 +504,12 @@ const checkPeers = (members: readonly MemberObservation[], observed: Observation
 		withFindings(
 			...wrong.map(address => wrongAddressFinding(address, observed, members)),
 			...addressed.filter(isReplaced).map(member => nodeReplacedFinding(member, observed, mayRetire)),
-			...(notJoined === undefined ? [] : [notJoined]),
 			...untrusted.map(member => untrustedPeerFinding(member, observed)),
 		),
 		checkIsolation(others, observed),
 		checkLinks(addressed, observed),
+		checkLinksBetweenMembers(observed),
 		...others.map(member => checkOutbound(member, observed, mayRetire)),
-		checkPeerStatus(isInCluster ? others : present, observed),
 		isTrusted || members.length === 0 ? compareWithMembers(comparable, observed) : NEEDS_MEMBERSHIP,
 		{...withFindings(), skipped: comparable.length === 0 && members.length > 0 ? ['clocks', 'versions'] : []},
 	]);
@@ -561,9 +519,5 @@ const checkPeers = (members: readonly MemberObservation[], observed: Observation
 export const checkMembers = (observed: Observations): DoctorCheckResult => {
 	if (observed.self.backend === 'local') return withFindings();
 	if (observed.members.kind === 'seen') return checkPeers(observed.members.value, observed);
-	const notJoined = notJoinedFinding(observed, []);
-	return combineResults([
-		{...notChecked('ports', observed.members.problem), skipped: ['clocks', 'versions']},
-		notJoined === undefined ? withFindings() : withFindings(notJoined),
-	]);
+	return {...notChecked('ports', observed.members.problem), skipped: ['clocks', 'versions']};
 };

@@ -22,13 +22,14 @@ export interface Remedy {
 }
 
 export interface Finding {
-	readonly code: FindingCode;
+	readonly code: FindingCode | ReasonCode;
 	readonly check: CheckName;
 	readonly severity: Severity;
-	/** A node's UUID, a path or a name. Code and subject identify a finding. */
+	/** A node's UUID, a path or a name. */
 	readonly subject: string;
 	/** The problem, in one sentence. */
 	readonly text: string;
+	/** The impact; empty for a node's reason. */
 	readonly why: string;
 	readonly remedy: Remedy;
 }

@@ -121,7 +121,6 @@ export interface AddressObservation {
 /** A port of this node's hekafsd or brick on which another process listens. */
 export interface OccupiedPort {
 	readonly port: number;
-	readonly pid: number | undefined;
 	readonly description: string;
 }
 

@@ -46,7 +46,7 @@ export const findOccupant = (port: number, expected: RegExp): readonly OccupiedP
 	// A socket that root owns but no process holds was probably closed during the search.
 	if (listeners.some(({uid, pid, command}) => uid === 0 && (pid === undefined || expected.test(command))))
 		return [];
-	return listeners.slice(0, 1).map(({pid, description}) => ({port, pid, description}));
+	return listeners.slice(0, 1).map(({description}) => ({port, description}));
 };
 
 const listensOnlyOnIpv4 = (port: number): boolean => {

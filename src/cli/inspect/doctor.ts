@@ -41,7 +41,7 @@ const formatFinding = (
 		...wrap(`${code}: ${text}`, width, DETAIL_INDENT, FINDING_INDENT).map(line =>
 			paint(CHECK_MARKS[severity].colour, line),
 		),
-		...wrap(`Impact: ${why}.`, width, DETAIL_INDENT),
+		...(why === '' ? [] : wrap(`Impact: ${why}.`, width, DETAIL_INDENT)),
 		...wrap(`Remedy${remedy.on === null ? '' : ` on ${remedy.on}`}: ${remedy.text}`, width, DETAIL_INDENT),
 		...command.map(line => COMMAND_INDENT + paint('bold', line)),
 	];

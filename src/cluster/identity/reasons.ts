@@ -24,7 +24,7 @@ export const isRenamed = ({hostname, recordedHostname = hostname}: MachineClaim,
 
 /**
  * A machine that has moved may be a clone whose original is restarting. Its remedy starts with that condition, and its
- * subject has no new address, so that the doctor prints no command.
+ * subject has no new address, so that no script records it.
  */
 const adviseSetAddress = (
 	claim: MachineClaim,

@@ -176,3 +176,13 @@ test('shows both join commands for every cause of not-joined', t => {
 	])
 		t.regex(remedy, /`hfs_config token`.*`hfs_config join TOKEN`/);
 });
+
+test('the remedy for a stopped brick depends on the cause', t => {
+	for (const [{remedy}, expected] of [
+		[reasonFor.brickWithoutInodes('/srv/b'), /^Remove files .*df -i/],
+		[reasonFor.brickWithdrawn('over quota', 'quota-exceeded', 10_000), /^Raise the quota/],
+		[reasonFor.brickWithdrawn('it keeps dropping out', 'link-failing', 10_000), /ip -s link/],
+		[reasonFor.brickDown('port 24100 is in use by nc', 24_100), /^Stop that process.*--brick-port/],
+	] as const)
+		t.regex(remedy, expected);
+});

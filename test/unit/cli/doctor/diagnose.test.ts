@@ -3,11 +3,7 @@ import test from 'ava';
 import {shellQuote} from '../../../../src/cli/doctor/finding.ts';
 import {startGlusterdCommand, startHekafsdCommand} from '../../../../src/cli/doctor/commands.ts';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
-import {type Epoch} from '../../../../src/membership/ids.ts';
-import {parseMarker} from '../../../../src/membership/marker.ts';
-import {type Reason} from '../../../../src/membership/reason.ts';
 import {reasonFor} from '../../../../src/membership/reasons.ts';
-import {makeServerSet} from '../../../../src/membership/server-set.ts';
 import {
 	failedPort,
 	BETA,
@@ -22,17 +18,9 @@ import {
 	asObserved,
 	asUnobserved,
 } from '../../../support/doctor-observations.ts';
-import {FILESYSTEM, NODE_A, NODE_B, NODE_C, SET} from '../../../support/http-node.ts';
+import {NODE_A, NODE_B, NODE_C, SET} from '../../../support/http-node.ts';
 import {DOCTOR_CHECKS} from '../../../../src/membership/catalogue.ts';
 
-const marker = {
-	format: 1,
-	filesystemId: FILESYSTEM,
-	uuid: NODE_C,
-	address: 'gamma',
-	port: 24_100,
-	since: 1 as Epoch,
-} as const;
 test('passes every check on a healthy cluster', t => {
 	const {findings, unchecked, passed, result} = diagnose(HEALTHY);
 	t.deepEqual([findings, unchecked], [[], []]);
@@ -185,6 +173,13 @@ test('starts a stopped daemon, and kills an unresponsive one first', t => {
 	);
 });
 
+test('repairs a glusterd that has old addresses', t => {
+	t.like(onlyFinding({outdatedPeers: ['10.0.0.2']}), {
+		code: 'glusterd-outdated',
+		remedy: {on: null, command: 'hfs_config repair-glusterd'},
+	});
+});
+
 test('reports missing xattr support, and unmounts only an empty filesystem', t => {
 	const xattr = {path: '/b', trusted: false, type: 'ramfs', blockBytes: 4096, emptyMount: true};
 	t.is(onlyFinding({xattr: asObserved(xattr)}).remedy.command, 'umount /b');
@@ -239,13 +234,9 @@ test('adds an unresolved name to /etc/hosts only if its address is known', t => 
 	);
 });
 
-test('reports an unreachable node once, and of its consequences only the loss of quorum', t => {
+test('reports an unreachable node once, before the reasons that it causes', t => {
 	const away = {report: asUnobserved('x'), clock: asUnobserved('x'), reach: asUnobserved('x')};
-	const reasons = [
-		reasonFor.noQuorum(SET, new Set([NODE_A])),
-		reasonFor.serverDown(SET.servers[1]!),
-		reasonFor.healsUnknown(),
-	];
+	const reasons = [reasonFor.noQuorum(SET, new Set([NODE_A]))];
 	const lost = withReasons(...reasons);
 	const silent = {
 		...BETA,
@@ -274,10 +265,12 @@ test('reports an unreachable node once, and of its consequences only the loss of
 	const {findings, unchecked} = diagnose({...HEALTHY, ...lost, routes, members: asObserved([failed, GAMMA])});
 	t.deepEqual(
 		findings.map(({code, remedy}) => [code, remedy.command]),
-		[['route-blocked', 'ip route del blackhole 10.0.0.2']],
+		[
+			['route-blocked', 'ip route del blackhole 10.0.0.2'],
+			['no-quorum', null],
+		],
 	);
 	t.true(unchecked.some(({check}) => check === 'ports'));
-	t.deepEqual(findingCodes(lost), ['no-quorum', 'server-down'], 'no root cause was found');
 });
 
 test('marks checks as incomplete if a member sends an invalid reply', t => {
@@ -328,84 +321,6 @@ test('reports differing versions unless they were tested together', t => {
 	);
 	const newer = {...BETA, report: asObserved(doctorReport({version: '9.9.9'}))};
 	t.is(onlyFinding({members: asObserved([newer])}).code, 'hekafs-differs');
-});
-
-test('rewrites missing markers and removes foreign ones', t => {
-	const missing = onlyFinding(withReasons(reasonFor.markerMissing(SET.servers[1]!, SET)));
-	t.deepEqual([missing.code, missing.subject, missing.remedy.on], ['marker-missing', NODE_B, null]);
-	const json = /echo '(.+)' >/.exec(missing.remedy.command!)?.[1] ?? '';
-	t.is(parseMarker(NODE_B, Buffer.from(json)).kind, 'marker');
-	const foreign = onlyFinding(withReasons(reasonFor.markerForeign(NODE_C, marker, SET)));
-	t.is(foreign.subject, NODE_C);
-	t.true(foreign.remedy.command!.includes(`rm -f $d/.hekafs/markers/${NODE_C}`));
-	t.true(
-		onlyFinding(withReasons(reasonFor.markerInvalid(NODE_A, 'it is empty'))).remedy.command!.includes('echo'),
-	);
-	t.is(
-		onlyFinding({
-			report: asObserved(doctorReport({set: null}, reasonFor.markerInvalid(NODE_A, 'it is empty'))),
-		}).remedy.command,
-		null,
-	);
-	for (const {remedy} of [missing, foreign])
-		t.notThrows(() => execFileSync('bash', ['-n'], {input: remedy.command!}));
-});
-
-test('merges identical reasons, and names the node for node-local reasons', t => {
-	const reason = reasonFor.markerMissing(SET.servers[1]!, SET);
-	const both = {
-		...withReasons(reason),
-		members: asObserved([{...BETA, report: asObserved(doctorReport({}, reason))}]),
-	};
-	t.is(onlyFinding(both).code, 'marker-missing');
-	const stopped = {running: false, port: 24_100, epoch: 1 as Epoch};
-	const its = doctorReport(
-		{node: {uuid: NODE_B, hostname: 'beta'}, brick: stopped},
-		reasonFor.brickDown('port in use'),
-	);
-	const brick = onlyFinding({
-		members: asObserved([{...BETA, brick: failedPort('refused', 24_100), report: asObserved(its)}]),
-	});
-	t.deepEqual(
-		[brick.code, brick.subject, brick.remedy.on, brick.remedy.command],
-		['brick-down', NODE_B, 'beta', 'hfs_config heal'],
-	);
-	t.regex(brick.text, /^on beta: /);
-});
-
-test('attributes differing epochs to the node that is behind', t => {
-	const newer = makeServerSet(FILESYSTEM, 2 as Epoch, SET.servers);
-	const beta = (set: typeof SET | null) => ({
-		members: asObserved([{...BETA, report: asObserved(doctorReport({set}))}]),
-	});
-	const here = onlyFinding(beta(newer));
-	t.deepEqual([here.code, here.subject, here.remedy.on], ['epoch-differs', NODE_A, null]);
-	t.is(onlyFinding({...beta(SET), report: asObserved(doctorReport({set: newer}))}).remedy.on, 'beta');
-	t.deepEqual(findingCodes(beta(null)), []);
-	t.deepEqual(findingCodes({...beta(SET), report: asObserved(doctorReport({set: null}))}), []);
-});
-
-test('gives each status reason a remedy, and marks transient states as incomplete', t => {
-	const commands = (reason: Reason): string | null => onlyFinding(withReasons(reason)).remedy.command;
-	t.is(commands(reasonFor.noFilesystem()), 'hfs_config serve');
-	t.regex(onlyFinding(withReasons(reasonFor.noMembers())).remedy.text, /gluster peer probe/);
-	t.is(commands(reasonFor.healsPending(3)), 'hfs_config heal');
-	t.is(commands(reasonFor.mountFailed('x')), 'hfs_config remount');
-	t.is(commands(reasonFor.brickLost('x')), 'hfs_config serve --rebuild');
-	t.regex(commands(reasonFor.brickFull('/srv/b'))!, /^du .*df --output=target -- \/srv\/b /);
-	t.is(commands(reasonFor.markersUnreadable('x')), 'hfs_config verify');
-	t.regex(commands(reasonFor.splitBrain(2))!, /glfsheal hekafs split-brain-info/);
-	t.is(commands(reasonFor.mirrorIncomplete('x')), null);
-	const self = {...HEALTHY.self, runIsDefault: false, run: '/tmp/run'};
-	t.is(
-		onlyFinding({...withReasons(reasonFor.healsPending(3)), self}).remedy.command,
-		'hfs_config --run /tmp/run heal',
-	);
-	const {findings, unchecked, result} = diagnose({
-		...HEALTHY,
-		...withReasons(reasonFor.changing(), reasonFor.readingMirror(new Date(0))),
-	});
-	t.deepEqual([findings.length, unchecked.length, result], [0, 1, 'incomplete']);
 });
 
 test('skips the GlusterFS checks with a local backend', t => {

@@ -2,6 +2,7 @@
 import test from 'ava';
 import {type LinkMeasurement} from '../../../../src/discovery/measure-link.ts';
 import {type MemberObservation} from '../../../../src/cli/doctor/observations.ts';
+import {reasonFor} from '../../../../src/membership/reasons.ts';
 import {
 	asObserved,
 	asUnobserved,
@@ -13,7 +14,7 @@ import {
 	onlyFinding,
 	REACH,
 } from '../../../support/doctor-observations.ts';
-import {NODE_A, NODE_B} from '../../../support/http-node.ts';
+import {NODE_A, NODE_B, SET} from '../../../support/http-node.ts';
 
 const MTU = {bytes: 1500, device: 'eth0', isDirect: true};
 const withLink = (member: MemberObservation, changes: Partial<LinkMeasurement> = {}): MemberObservation => ({
@@ -64,9 +65,9 @@ test('calls a server unresponsive only if the other servers have lost it too', t
 	t.deepEqual(codes(false, true), ['node-unresponsive']);
 });
 
-test('takes a member that lacks a needed server for a consequence of its lossy link', t => {
-	const reasons = [{code: 'server-needed', text: 'cannot serve without alpha', remedy: 'Start it.'}] as const;
-	const beta = {...BETA, report: asObserved(doctorReport({health: 'refusing'}, ...reasons))};
-	t.deepEqual(findingCodes(observe(withLink(beta), withLink(GAMMA))), ['server-needed']);
-	t.deepEqual(findingCodes(observe(withLink(beta, LOSSY), withLink(GAMMA))), ['packet-loss']);
+test('names two running nodes of which one reports the other as down', t => {
+	const report = asObserved(doctorReport({}, reasonFor.serverDown(SET.servers[1]!)));
+	const gamma = {...GAMMA, report};
+	t.deepEqual(findingCodes(observe(BETA, gamma)), ['link-down', 'server-down']);
+	t.deepEqual(findingCodes(observe(withLink(BETA, LOSSY), withLink(gamma))), ['packet-loss', 'server-down']);
 });

@@ -39,7 +39,8 @@ test('opens a blocked remote port in the firewall of that node', t => {
 	const stopped = asObserved(doctorReport({node: {uuid: NODE_B, hostname: 'beta'}, brick: null}));
 	t.deepEqual(
 		findingCodes({members: asObserved([{...BETA, brick: failedPort('refused', 24_100), report: stopped}])}),
-		['brick-unreachable'],
+		[],
+		'its node reports a stopped brick',
 	);
 });
 
@@ -121,7 +122,7 @@ test('removes a lost member before probing the new machine that has its name', t
 	const fresh = {
 		...noReport,
 		has: 'nothing',
-		claim: {uuid: other, version: '0.3.0', filesystemId: null, peers: []},
+		claim: {uuid: other, version: '0.3.0', filesystemId: null},
 	} as const;
 	const first = {...BETA, ...fresh, brick: failedPort('refused', 24_100)};
 	const second = makeServerSet(FILESYSTEM, 1 as Epoch, SET.servers.toReversed());
@@ -133,13 +134,13 @@ test('removes a lost member before probing the new machine that has its name', t
 	t.deepEqual([server.code, server.subject, server.remedy.on], ['node-replaced', NODE_B, null]);
 	t.is(server.remedy.command, null, 'without the first of two servers there is no quorum');
 	const member = onlyFinding({addresses: [], members: asObserved([BETA, {...GAMMA, ...fresh}])});
-	const command = `hfs_config remove ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma && ${printJoinCommand()}`;
+	const command = `hfs_config remove ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma && ${printJoinCommand(HEALTHY.self)}`;
 	t.is(member.remedy.command, command);
 	const set = makeServerSet(FILESYSTEM, 1 as Epoch, [
 		...SET.servers,
 		{uuid: NODE_C, address: 'gamma', port: 24_100},
 	]);
-	const report = asObserved(doctorReport({set}, reasonFor.serverDown(set.servers[2]!)));
+	const report = asObserved(doctorReport({set}));
 	const beta = {...BETA, report: asObserved(doctorReport({node: {uuid: NODE_B, hostname: 'beta'}, set}))};
 	const third = {...GAMMA, ...fresh, brick: failedPort('refused', 24_100)};
 	t.is(onlyFinding({addresses: [], report, members: asObserved([beta, third])}).remedy.command, command);
@@ -162,12 +163,12 @@ test('blames the local network on a partitioned node, and never advises retiring
 		...SET.servers,
 		{uuid: NODE_C, address: 'gamma', port: 24_100},
 	]);
-	const report = asObserved(doctorReport({set}, reasonFor.serverDown(set.servers[1]!)));
+	const report = asObserved(doctorReport({set}));
 	const lost = asObserved([without(BETA, 'silent'), without(GAMMA, 'silent')]);
 	const refusing = asObserved(doctorReport({set}, reasonFor.noQuorum(set, new Set([NODE_A]))));
 	t.like(diagnose({...HEALTHY, report: refusing, members: lost}).findings, [
 		{code: 'node-isolated'},
-		{code: 'no-quorum', remedy: {on: null, command: 'hfs_config recover'}},
+		{code: 'no-quorum'},
 	]);
 	t.regex(
 		diagnose({...HEALTHY, report: refusing, members: lost}).findings[1]!.remedy.text,
@@ -195,7 +196,6 @@ test('blames the local network on a partitioned node, and never advises retiring
 	const gamma = {...GAMMA, report: asObserved(doctorReport({set, servers: []}))};
 	const one = onlyFinding({report, members: asObserved([without(BETA, 'silent'), gamma])});
 	t.is(one.code, 'node-unresponsive');
-	t.regex(one.remedy.text, /hfs_config retire/, 'two of three servers may decide that');
 	const retired = onlyFinding({
 		report,
 		members: asObserved([{...without(BETA, 'silent'), brick: null}, gamma]),
@@ -221,56 +221,7 @@ test('blames the local network on a partitioned node, and never advises retiring
 		findings.map(({code}) => code),
 		['node-unresponsive', 'node-unresponsive'],
 	);
-	t.notRegex(JSON.stringify(findings), /retire/);
-});
-
-test('reports that this node was detached while it was down, and where to probe it', t => {
-	const report = asObserved(doctorReport({node: {uuid: NODE_B, hostname: 'beta'}, members: []}));
-	const failed = {report: asObserved(doctorReport({}, reasonFor.mountFailed('glusterfs ended')))};
-	const {code, subject, text, remedy} = onlyFinding({
-		...failed,
-		members: asObserved([{...BETA, report}, GAMMA]),
-	});
-	t.deepEqual([code, subject, remedy.on], ['not-a-member', NODE_A, 'beta']);
-	t.is(remedy.command, `gluster peer probe alpha && ${printJoinCommand()}`);
-	t.regex(text, /not a peer of glusterd on beta \(/);
-	// A member's peer list is empty while its glusterd is down.
-	const down = {...BETA, report, glusterd: {port: 24_007, result: 'refused', problem: ''} as const};
-	t.is(onlyFinding({members: asObserved([down, GAMMA])}).code, 'glusterd-down');
-});
-
-test('moves the minority to the filesystem of the majority, on whichever node doctor runs', t => {
-	const two = (id: typeof FILESYSTEM) => ({
-		filesystemId: id,
-		set: {...SET, filesystemId: id},
-	});
-	const other = '99999999-9999-4999-8999-999999999999' as typeof FILESYSTEM;
-	const reason = reasonFor.twoFilesystems(FILESYSTEM, {...SET, filesystemId: other});
-	const of = (member: typeof BETA, id: typeof FILESYSTEM) => ({
-		...member,
-		report: asObserved(doctorReport(two(id), reason)),
-	});
-	const own = (id: typeof FILESYSTEM) => asObserved(doctorReport(two(id), reason));
-	const newcomer = onlyFinding({
-		report: own(FILESYSTEM),
-		members: asObserved([of(BETA, FILESYSTEM), of(GAMMA, other)]),
-	});
-	t.like(newcomer.remedy, {on: null, command: 'hfs_config recover --keep'});
-	const here = onlyFinding({
-		report: own(other),
-		members: asObserved([of(BETA, FILESYSTEM), of(GAMMA, FILESYSTEM)]),
-	});
-	t.is(here.remedy.on, 'beta');
-	const delta = {...BETA, uuid: 'dddddddd-0000-4000-8000-000000000000' as NodeUuid, name: 'delta'};
-	const members = [of(BETA, FILESYSTEM), of(GAMMA, FILESYSTEM), of(delta, FILESYSTEM)];
-	const more = [...members, of({...delta, name: 'eta'}, other)];
-	t.regex(
-		onlyFinding({report: own(other), members: asObserved(more)}).remedy.text,
-		/of this node, eta are archived/,
-	);
-	const even = onlyFinding({report: own(FILESYSTEM), members: asObserved([of(BETA, other)])});
-	t.deepEqual([even.remedy.on, even.remedy.command], [null, null]);
-	t.regex(even.remedy.text, /hfs_config recover --keep/);
+	t.notRegex(JSON.stringify(findings), /retire|detach/);
 });
 
 test('warns of a member whose keyring differs', t => {

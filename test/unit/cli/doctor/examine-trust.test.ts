@@ -1,10 +1,9 @@
 /** Findings about keys, untrusted peers, wrong addresses and occupied ports. */
 import test from 'ava';
-import {printJoinCommand} from '../../../../src/cli/doctor/commands.ts';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
 import {type MemberObservation, type Observations} from '../../../../src/cli/doctor/observations.ts';
-import {explainBrickFailure} from '../../../../src/gluster/brick.ts';
 import {type NodeUuid} from '../../../../src/membership/ids.ts';
+import {type NodeState} from '../../../../src/membership/node-state.ts';
 import {reasonFor} from '../../../../src/membership/reasons.ts';
 import {
 	failedPort,
@@ -15,15 +14,23 @@ import {
 	onlyFinding,
 	REACH,
 	doctorReport,
-	withReasons,
 	asObserved,
 	asUnobserved,
 } from '../../../support/doctor-observations.ts';
-import {FILESYSTEM, NODE_A, NODE_B, NODE_C, SET} from '../../../support/http-node.ts';
-import {toBrickReason} from '../../../../src/heal/local-brick.ts';
+import {FILESYSTEM, NODE_B, NODE_C, SET} from '../../../support/http-node.ts';
 
 const NO_REPORT = {report: asUnobserved('x'), clock: asUnobserved('x'), reach: asUnobserved('x')};
-const CLAIM = {version: '0.3.0', filesystemId: null, peers: [NODE_A]};
+const CLAIM = {version: '0.3.0', filesystemId: null};
+const CLIENT_STATE: NodeState = {
+	format: 2,
+	filesystemId: FILESYSTEM,
+	set: SET,
+	closed: 0,
+	pending: null,
+	brick: null,
+	founding: false,
+	retired: null,
+};
 const untrusted = (
 	member: MemberObservation,
 	changes: Partial<MemberObservation> = {},
@@ -35,11 +42,6 @@ const untrusted = (
 	claim: {...CLAIM, uuid: member.uuid},
 	...changes,
 });
-const BETA_DOWN = withReasons(
-	reasonFor.noQuorum(SET, new Set([NODE_A])),
-	reasonFor.serverDown(SET.servers[1]!),
-	reasonFor.peerUntrusted('beta', 'x'),
-);
 
 test('an exposed key is restricted, and rotated if hekafsd runs', t => {
 	const keys = asObserved({kind: 'key-exposed', file: '/s/node.pem', problem: 'x'} as const);
@@ -62,37 +64,28 @@ test('a damaged key or keyring and a missing openssl are findings', t => {
 
 test('an untrusted client is one warning, with nothing left unchecked', t => {
 	const separate = {...CLAIM, uuid: NODE_C, filesystemId: FILESYSTEM.replace('f', 'e') as typeof FILESYSTEM};
-	const cases: ReadonlyArray<readonly [Partial<MemberObservation>, RegExp, string | null]> = [
-		[{}, /has not joined/, printJoinCommand()],
-		[{has: null, claim: null, http: failedPort('refused', 8080)}, /has not joined/, printJoinCommand()],
-		[{listed: 'revoked', has: 'keyring'}, /was removed/, printJoinCommand()],
-		[{listed: 'valid'}, /lost its key/, printJoinCommand()],
-		[{has: 'keyring', claim: separate}, /separate cluster/, null],
+	const join = /`hfs_config token` on this node, then `hfs_config join TOKEN` on gamma/;
+	const cases: ReadonlyArray<readonly [Partial<MemberObservation>, RegExp, RegExp]> = [
+		[{}, /has not joined/, join],
+		[{has: null, claim: null, http: failedPort('refused', 8080)}, /has not joined/, join],
+		[{listed: 'revoked', has: 'keyring'}, /was removed/, join],
+		[{listed: 'valid'}, /lost its key/, join],
+		[{has: 'keyring', claim: separate}, /separate cluster/, /join --abandon/],
 	];
-	for (const [changes, text, command] of cases) {
+	for (const [changes, text, remedy] of cases) {
 		const {findings, unchecked, result} = diagnose({
 			...HEALTHY,
 			members: asObserved([BETA, untrusted(GAMMA, changes)]),
 		});
-		t.deepEqual(
-			[findings.map(one => [one.code, one.remedy.command]), unchecked, result],
-			[[['peer-untrusted', command]], [], 'warnings'],
-		);
+		t.deepEqual([findings.map(one => one.code), unchecked, result], [['peer-untrusted'], [], 'warnings']);
 		t.regex(findings[0]!.text, text);
+		t.regex(findings[0]!.remedy.text, remedy);
 	}
 });
 
-test('an untrusted server explains a lost quorum; an untrusted client does not', t => {
-	const server = onlyFinding({
-		...BETA_DOWN,
-		members: asObserved([untrusted(BETA, {brick: failedPort('refused', 24_100)}), GAMMA]),
-	});
-	t.deepEqual([server.code, server.severity], ['peer-untrusted', 'problem']);
-	t.deepEqual(findingCodes({...BETA_DOWN, members: asObserved([BETA, untrusted(GAMMA)])}), [
-		'peer-untrusted',
-		'no-quorum',
-		'server-down',
-	]);
+test('an untrusted server is a problem', t => {
+	const members = asObserved([untrusted(BETA, {brick: failedPort('refused', 24_100)}), GAMMA]);
+	t.like(onlyFinding({members}), {code: 'peer-untrusted', severity: 'problem'});
 });
 
 test('a node that has not joined gets one finding, also while hekafsd is down', t => {
@@ -102,28 +95,17 @@ test('a node that has not joined gets one finding, also while hekafsd is down', 
 			keys: asObserved({kind: 'no-keyring'}),
 			report: asObserved(doctorReport({set: null}, reasonFor.notJoined('gamma'))),
 		},
-		{keys: asObserved({kind: 'no-keyring'}), report: asUnobserved('x')},
+		{keys: asObserved({kind: 'no-keyring'}), report: asUnobserved('x'), state: asObserved(CLIENT_STATE)},
 		{keys: asObserved({kind: 'not-listed', revocation: undefined}), report: asUnobserved('x')},
 	];
 	for (const changes of cases) {
 		const {code, remedy} = onlyFinding({...changes, members});
-		t.deepEqual([code, remedy.on, remedy.command], ['not-joined', 'beta', printJoinCommand()]);
+		t.is(code, 'not-joined');
+		t.regex(remedy.text, /hfs_config join TOKEN/);
 	}
 	const {unchecked, passed} = diagnose({...HEALTHY, ...cases[0], members});
 	t.is(unchecked.length, 1);
 	t.false(passed.includes('clocks'));
-});
-
-test('without any keyring, every node names the first server as the issuer', t => {
-	const keyless = {
-		keys: asObserved({kind: 'no-keyring'} as const),
-		members: asObserved([untrusted(GAMMA, {has: 'filesystem'})]),
-	};
-	t.is(onlyFinding(keyless).remedy.on, null);
-	t.is(
-		onlyFinding({...keyless, self: {...HEALTHY.self, uuid: NODE_B}, members: asObserved([])}).remedy.on,
-		'alpha',
-	);
 });
 
 const beta = (ip: string, ...holders: readonly NodeUuid[]) => ({node: NODE_B, name: 'beta', ip, holders});
@@ -135,7 +117,6 @@ test('a wrong address names the name, the IP address and the member that answers
 		{...GAMMA, reach},
 	]);
 	const {code, text, remedy} = onlyFinding({
-		...BETA_DOWN,
 		members,
 		addresses: [beta('10.0.0.3', NODE_C), HEALTHY.addresses[2]!],
 	});
@@ -165,7 +146,6 @@ test('of two swapped names both are wrong, also if one machine is off', t => {
 	const addresses = [beta('10.0.0.3'), {node: NODE_C, name: 'gamma', ip: '10.0.0.2', holders: [NODE_B]}];
 	const {findings} = diagnose({
 		...HEALTHY,
-		...BETA_DOWN,
 		addresses,
 		members: asObserved([off, {...GAMMA, ...NO_REPORT}]),
 	});
@@ -178,33 +158,16 @@ test('of two swapped names both are wrong, also if one machine is off', t => {
 
 test('a wrong address on another node is found from here', t => {
 	const reach = asObserved({...REACH, addresses: [{uuid: NODE_B, address: '10.0.0.1'}]});
-	const report = asObserved(doctorReport({}, reasonFor.serverDown(SET.servers[1]!)));
-	const {code, remedy} = onlyFinding({members: asObserved([BETA, {...GAMMA, reach, report}])});
+	const {code, remedy} = onlyFinding({members: asObserved([BETA, {...GAMMA, reach}])});
 	t.deepEqual([code, remedy.on], ['address-wrong', 'gamma']);
 });
 
-test('an occupied port is one finding, on that node and on the others', t => {
-	const error = explainBrickFailure({directory: '/b', port: 24_100, logFile: '/l'}, 1, [
-		'Address already in use',
-	]);
-	const brickDown = toBrickReason(error);
-	for (const [port, reasons] of [
-		[8080, [reasonFor.portInUse('port 8080 is in use by nc', 8080)]],
-		[24_100, [brickDown, reasonFor.serverDown(SET.servers[0]!, brickDown)]],
+test("another program on a member's port is found from here", t => {
+	for (const [has, expected] of [
+		['no-tls', 'port-in-use'],
+		['no-answer', 'hekafsd-unresponsive'],
 	] as const) {
-		const {code, text, remedy} = onlyFinding({
-			...withReasons(...reasons),
-			occupiedPorts: asObserved([{port, pid: 7, description: 'nc'}]),
-		});
-		t.deepEqual([code, remedy.command], ['port-in-use', 'kill 7']);
-		t.regex(text, /in use by nc, so .* cannot listen$/);
-	}
-	for (const [changes, expected] of [
-		[{report: asObserved(doctorReport({node: {uuid: NODE_B, hostname: 'beta'}}, brickDown))}, 'port-in-use'],
-		[{...NO_REPORT, has: 'no-tls'}, 'port-in-use'],
-		[{...NO_REPORT, has: 'no-answer'}, 'hekafsd-unresponsive'],
-	] as const) {
-		const {code, remedy} = onlyFinding({members: asObserved([{...BETA, ...changes}, GAMMA])});
+		const {code, remedy} = onlyFinding({members: asObserved([{...BETA, ...NO_REPORT, has}, GAMMA])});
 		t.deepEqual([code, remedy.on, remedy.command], [expected, 'beta', 'hfs_config doctor']);
 	}
 });

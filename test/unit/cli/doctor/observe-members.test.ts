@@ -73,7 +73,7 @@ test('a peer that does not list this node is identified by its public report', a
 		[MEMBER],
 		buildQuery(node, {credentials: memoryCredentials(await newKey())}),
 	);
-	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A, peers: [NODE_B, NODE_C]}});
+	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A}});
 });
 
 test('recognizes a listener without TLS', async t => {

@@ -5,7 +5,6 @@ import {formatDiagnosis} from '../../../../src/cli/inspect/doctor.ts';
 import {createPainter} from '../../../../src/cli/terminal.ts';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
 import {type Observations} from '../../../../src/cli/doctor/observations.ts';
-import {reasonFor} from '../../../../src/membership/reasons.ts';
 import {
 	BETA,
 	GAMMA,
@@ -39,8 +38,13 @@ test('marks problems, warnings and incomplete checks, with details below each ch
 });
 
 test('does not mark a check as passed if its findings are suppressed by their root cause', t => {
-	const text = render({...withReasons(reasonFor.mountFailed('x')), fuse: asObserved('missing')});
-	t.regex(text, /^\? Server set, markers and heals\n {4}No result: /m);
+	const names = [{name: 'beta', node: BETA.uuid, addresses: [], problem: 'no such name'}];
+	const text = render({
+		...withReasons({code: 'address-changed', text: 'moved', remedy: 'Record it.'}),
+		names,
+	});
+	t.regex(text, /^\? Name resolution\n {4}No result: /m);
+	t.regex(text, /^\u2717 Reasons .*\n {4}address-changed: on alpha: moved\n {6}Remedy: Record it\.\n/m);
 });
 
 test('names the node of a remote command in a shell comment', t => {

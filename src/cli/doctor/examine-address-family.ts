@@ -1,36 +1,11 @@
-/** Checks that this node's daemons can listen on their ports, and do so on IPv6 if necessary. Pure. */
+/** Checks that this node's daemons listen on IPv6 if necessary. Pure. */
 import {isIPv6} from 'node:net';
-import {withFindings, checkObserved} from './examine-machine.ts';
+import {withFindings} from './examine-machine.ts';
 import {type DoctorCheckResult, createFinding, localRemedy, type Remedy} from './finding.ts';
 import {type Observations} from './observations.ts';
 import {GLUSTERD_VOLFILE} from '../../gluster/address-family.ts';
 import {preferIpv4} from '../../membership/address.ts';
 import {hfsConfigCommand, startGlusterdCommand} from './commands.ts';
-
-/** Reports each local port of hekafsd or the brick that another process occupies. */
-export const checkLocalPorts = ({self, occupiedPorts}: Observations): DoctorCheckResult =>
-	checkObserved('ports', occupiedPorts, ports =>
-		withFindings(
-			...ports.map(({port, pid, description}) => {
-				const [service, alternative] =
-					port === self.httpPort
-						? ['hekafsd', 'set another port with `--listen` on all nodes']
-						: [
-								'the brick',
-								'set another `--brick-port`, restart hekafsd, and run `hfs_config serve --rebuild`',
-							];
-				return createFinding(
-					'port-in-use',
-					`${self.uuid ?? self.hostname}:${port}`,
-					`port ${port} is in use by ${description}, so ${service} cannot listen`,
-					localRemedy(
-						pid === undefined ? null : `kill ${pid}`,
-						`Stop that process; ${service} then binds the port without a restart. If the process needs the port, ${alternative}.`,
-					),
-				);
-			}),
-		),
-	);
 
 /** Replaces the option, whether it is missing, commented out or set to `inet`. */
 const SET_INET6 = `sed -i -e '/transport.address-family/d' -e '/^end-volume/i option transport.address-family inet6' ${GLUSTERD_VOLFILE}`;
