@@ -30,7 +30,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }}: the mounted server set does not match the markers'
-          description: 'On that node, run: hfs_config status; hfs_config plan'
+          description: 'On that node, run: hfs_config status; hfs_config heal --dry-run'
       - alert: HekafsServerDown
         expr: min by (uuid, address) (hekafs_server_up) == 0
         for: 2m
@@ -51,7 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the brick of {{ $labels.instance }} is not running'
-          description: 'On that node, run: hfs_config plan. See also /var/log/hekafs/brick.log'
+          description: 'On that node, run: hfs_config heal --dry-run. See also /var/log/hekafs/brick.log'
       - alert: HekafsHealsStuck
         expr: min_over_time(hekafs_heals_pending[15m]) > 0
         labels: {severity: warning}

@@ -54,7 +54,7 @@ nativeTest(
 					{what: `the reason on ${host.name} names ${code}`},
 				);
 			}
-			t.regex(await runHfsConfig(h1, 'plan'), new RegExp(`^${code}: `, 'm'));
+			t.regex(await runHfsConfig(h1, 'heal', '--dry-run'), new RegExp(`^${code}: `, 'm'));
 			await measurePropagation(restore, true);
 		};
 		const markers = `${MANUAL_MOUNT}/.hekafs/markers`;

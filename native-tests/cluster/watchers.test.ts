@@ -25,7 +25,7 @@ nativeTest([...LAB, 'gluster'], 'hekafsd opens nothing below its own mount point
 	await using opens = await h1.spawn(['python3', FANOTIFY, ROOT, 'opens']);
 	await opens.waitForOutput(/watching/);
 	for (const host of [h1, h2]) await host.writeFile(`${ROOT}/file`, host.name);
-	for (const command of ['verify', 'heal', 'history file', 'backup /srv/opens.tar', 'locks', 'remount'])
+	for (const command of ['heal', 'history file', 'backup /srv/opens.tar', 'locks', 'remount'])
 		await runHfsConfig(h1, ...command.split(' '));
 	// Events arrive in order, and this one shows that they carry the PID.
 	const pid = (await h1.shell(`: >${ROOT}/last; echo $$`)).trim();

@@ -13,7 +13,7 @@ soakTest(NEEDS, 'each command waits for the filesystem on a node that has just s
 	const archive = '/srv/backup.tar.zst';
 	for (const args of [
 		['init'],
-		...bySize({small: [], full: [['verify'], ['heal'], ['remount']]}),
+		...bySize({small: [], full: [['heal'], ['remount']]}),
 		['backup', archive],
 		['restore', archive, '--yes'],
 		['serve'],

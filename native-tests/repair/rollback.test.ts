@@ -63,7 +63,7 @@ nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', 
 	});
 	await cluster.waitUntilHealed();
 	t.is(await h1.shell(`cd ${ROOT}/d && ls | wc -l && cat 4 ../later/5`), '3\nnew\nnew\n');
-	await runHfsConfig(h1, 'verify');
+	await runHfsConfig(h1, 'heal', '--wait');
 	if (!HAS_SOAK_TESTS) return;
 
 	// A rollback of all servers is accepted.

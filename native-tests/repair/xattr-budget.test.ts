@@ -145,9 +145,12 @@ soakTest([...NEEDS, 'xfs'], 'a heal that makes no progress names its file and ca
 		intervalMs: 250,
 	});
 	t.regex(cluster.readDaemonOutput(h1), /no progress: \S+\/stuck: the file's extended attributes exceed/);
-	t.regex(await runHfsConfig(h1, 'plan'), /\/stuck is not being healed/);
+	t.regex(await runHfsConfig(h1, 'heal', '--dry-run'), /\/stuck is not being healed/);
 	const {findings} = await runDoctor(h1);
-	t.regex(findings.find(({code}) => code === 'heal-stalled')?.remedy.text ?? '', /`hfs_config plan`/);
+	t.regex(
+		findings.find(({code}) => code === 'heal-stalled')?.remedy.text ?? '',
+		/`hfs_config heal --dry-run`/,
+	);
 	await inTree(cluster.host(SERVERS), 'setfattr -x user.big stuck');
 	await cluster.waitUntilHealed();
 });

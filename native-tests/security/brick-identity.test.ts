@@ -45,6 +45,6 @@ soakTest(
 		await h1.writeFile('/etc/hosts', hosts);
 		await cluster.waitUntilHealed();
 		for (const host of [h1, h2, h3]) t.is(await host.readFile(`${ROOT}/file`), 'two\n');
-		await runHfsConfig(h1, 'verify');
+		await runHfsConfig(h1, 'heal', '--wait');
 	},
 );

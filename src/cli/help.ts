@@ -44,7 +44,6 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 	'Inspect the cluster:': {
 		status: 'Show health, quorum and nodes',
 		doctor: 'Diagnose problems and print their fixes',
-		plan: 'Show the repairs that hekafsd would run now',
 		locks: 'List the file locks on all nodes',
 		'support-bundle': 'Collect diagnostics for a bug report',
 	},
@@ -70,7 +69,6 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 		heal: 'Heal all replicas and resolve split brain',
 		scrub: 'Compare the replicas and repair damaged ones',
 		quarantine: 'Manage file versions set aside by split-brain repair',
-		verify: 'Check the mounted server set now',
 		rescan: 'Show changes that bypassed hekafsd',
 		remount: 'Replace the private GlusterFS mount',
 		reload: 'Reload the binary and settings without unmounting',

@@ -11,13 +11,7 @@ import {createProgram} from './create-program.ts';
 import {registerDiff} from './files/diff.ts';
 import {registerEdit} from './files/edit.ts';
 import {addDoctor} from './inspect/doctor.ts';
-import {
-	registerHeal,
-	registerReload,
-	registerRemount,
-	registerRescan,
-	registerVerify,
-} from './maintain/operations.ts';
+import {registerHeal, registerReload, registerRemount, registerRescan} from './maintain/operations.ts';
 import {registerHistory, registerShow} from './files/history.ts';
 import {registerInit} from './servers/init.ts';
 import {registerLocks} from './inspect/locks.ts';
@@ -37,7 +31,6 @@ import {registerRecover} from './servers/recover.ts';
 import {registerRestore} from './files/restore.ts';
 import {registerScrub} from './maintain/scrub.ts';
 import {registerRetire, registerServe} from './servers/serve.ts';
-import {registerPlan} from './inspect/plan.ts';
 import {registerStatus} from './inspect/status.ts';
 import {addSupportBundle} from './inspect/support-bundle.ts';
 import {type Terminal} from './terminal.ts';
@@ -73,10 +66,8 @@ export const COMMANDS: readonly RegisterCommand[] = [
 	registerResetIdentity,
 	registerRepairGlusterd,
 	registerInit,
-	registerPlan,
 	registerHeal,
 	registerScrub,
-	registerVerify,
 	registerRescan,
 	registerRemount,
 	registerReload,

@@ -141,7 +141,7 @@ export const chooseAction = (input: ReconcileInput): ReconcileAction => {
 	return directory === undefined ? {kind: 'none'} : chooseSelfHealAction(input, target);
 };
 
-/** Describes an action for `hfs_config plan` and the log. */
+/** Describes an action for `hfs_config heal --dry-run` and the log. */
 export const describeAction = (action: ReconcileAction): string => {
 	switch (action.kind) {
 		case 'none':

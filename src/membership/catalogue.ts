@@ -363,7 +363,7 @@ export const CATALOGUE = {
 	},
 	'epoch-differs': {
 		reason: 'refusing',
-		help: ['The node has mounted another server set.', 'Wait, then see `hfs_config plan`.'],
+		help: ['The node has mounted another server set.', 'Wait, then see `hfs_config heal --dry-run`.'],
 	},
 	'server-needed': {
 		reason: 'refusing',
@@ -395,7 +395,7 @@ export const CATALOGUE = {
 	},
 	'mount-failed': {
 		reason: 'refusing',
-		help: ['The private GlusterFS mount failed.', 'See `hfs_config plan` and `client.log`.'],
+		help: ['The private GlusterFS mount failed.', 'See `hfs_config heal --dry-run` and `client.log`.'],
 	},
 	'mount-unresponsive': {
 		reason: 'refusing',
@@ -441,7 +441,7 @@ export const CATALOGUE = {
 		reason: 'degraded',
 		help: [
 			'A heal makes no progress; the reason gives the cause.',
-			'`hfs_config plan` on that server lists the files and remedies, as does its log.',
+			'`hfs_config heal --dry-run` on that server lists the files and remedies, as does its log.',
 		],
 	},
 	'calls-failing': {
@@ -468,7 +468,7 @@ export const CATALOGUE = {
 	},
 	changing: {
 		reason: 'refusing',
-		help: ['The server set is being changed.', 'Wait 30 s, then see `hfs_config plan`.'],
+		help: ['The server set is being changed.', 'Wait 30 s, then see `hfs_config heal --dry-run`.'],
 	},
 	retired: {reason: 'refusing', help: ['Reserved; a retired node is a healthy client.', 'None.']},
 	'server-disk-failing': {

@@ -106,7 +106,7 @@ export const reasonFor = {
 		reason(
 			'mount-failed',
 			`cannot mount the config filesystem: ${problem}`,
-			'Wait: hekafsd retries automatically. If this persists, run `hfs_config plan` and check the GlusterFS client log in /var/log/hekafs.',
+			'Wait: hekafsd retries automatically. If this persists, run `hfs_config heal --dry-run` and check the GlusterFS client log in /var/log/hekafs.',
 		),
 	/** @param member The address of a peer that claims to belong to a cluster. */
 	notJoined: (member: string) =>
@@ -169,7 +169,7 @@ export const reasonFor = {
 			typeof found === 'number'
 				? `${what} names epoch ${found}, but epoch ${mounted.epoch} is mounted`
 				: `${what} has epoch ${found.epoch} with ${formatServers(found)}, but epoch ${mounted.epoch} with ${formatServers(mounted)} is mounted`,
-			'Wait: hekafsd switches over to the recorded server set. If this persists, run `hfs_config plan` to see why.',
+			'Wait: hekafsd switches over to the recorded server set. If this persists, run `hfs_config heal --dry-run` to see why.',
 		),
 	filesystemDiffers: (what: string, found: FilesystemId, expected: FilesystemId) =>
 		reason(
@@ -232,7 +232,7 @@ export const reasonFor = {
 		reason(
 			'changing',
 			`the server set is being changed${what === undefined ? '' : `: ${what}`}`,
-			'Wait a few seconds. If this persists, run `hfs_config plan`.',
+			'Wait a few seconds. If this persists, run `hfs_config heal --dry-run`.',
 		),
 	retired: (set: ServerSet) =>
 		reason(
@@ -345,13 +345,13 @@ export const reasonFor = {
 		reason(
 			'heal-stalled',
 			`a heal makes no progress: ${cause}`,
-			'Run `hfs_config plan` on this server. It lists the files, each with its cause and remedy.',
+			'Run `hfs_config heal --dry-run` on this server. It lists the files, each with its cause and remedy.',
 		),
 	splitBrain: (count: number) =>
 		reason(
 			'split-brain',
 			`${describeSplitBrain(count)} (conflicting replicas)`,
-			'Wait: a config server resolves this within seconds and quarantines the losing versions. If this persists, run `hfs_config plan` on a config server.',
+			'Wait: a config server resolves this within seconds and quarantines the losing versions. If this persists, run `hfs_config heal --dry-run` on a config server.',
 		),
 	/**
 	 * @param text The number of conflicts of each kind.
@@ -362,7 +362,7 @@ export const reasonFor = {
 			'split-brain',
 			`the servers have conflicting versions of files (split brain): ${text}`,
 			needsAdmin
-				? 'Choose a version: `hfs_config heal --keep NODE` keeps the versions of that server. `hfs_config plan` lists the conflicts, and `hfs_config quarantine list` the losing versions.'
+				? 'Choose a version: `hfs_config heal --keep NODE` keeps the versions of that server. `hfs_config heal --dry-run` lists the conflicts, and `hfs_config quarantine list` the losing versions.'
 				: 'Wait: this is being resolved automatically. `hfs_config quarantine list` shows the losing versions.',
 		),
 	/** @param damaged The names of the servers with losing replicas. */

@@ -1,11 +1,11 @@
-/** `hfs_config plan`: shows the daemon's pending repairs. */
+/** `hfs_config heal --dry-run`: shows the daemon's pending repairs. */
 import * as z from 'zod';
-import {EXIT, HekafsError} from '../../system/errors.ts';
+import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {queryControl} from '../../cluster/api/control-client.ts';
 import {type PlanView} from '../../cluster/api/control.ts';
 import {sanitizeText, decodeJson} from '../../membership/decode.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {type RegisterCommand} from '../context.ts';
+import {type CommandContext} from '../context.ts';
 import {formatReasons} from './status-text.ts';
 import {fetchStatus} from './status.ts';
 import {createPainter, type Paint} from '../terminal.ts';
@@ -39,28 +39,20 @@ const formatPlan = (plan: PlanView, report: StatusReport, paint: Paint, width: n
 	].join('\n');
 };
 
-/** Registers `hfs_config plan`. */
-export const registerPlan: RegisterCommand = (program, context) => {
-	program
-		.command('plan')
-		.description('Show the repairs that hekafsd would run now, and the open problems; changes nothing')
-		.addHelpText('after', '\nExample: see what hekafsd will do about a problem\n  hfs_config plan')
-		.action(
-			context.wrapAction(async () => {
-				const socketPath = context.socketPath();
-				const response = await queryControl('/v1/plan', {socketPath, signal: context.signal});
-				const decoded = decodeJson(Buffer.from(response), planSchema, MAX_PLAN_BYTES);
-				if (!decoded.ok)
-					throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
-						remedy: 'Use the hfs_config of the same version as hekafsd.',
-					});
-				const {out, outColours, width} = context.terminal;
-				if (context.json()) out(response);
-				else {
-					const {report} = await fetchStatus(context);
-					out(formatPlan(decoded.value, report, createPainter(outColours), width));
-				}
-				return EXIT.ok;
-			}),
-		);
+/** Prints the repairs that hekafsd would run now, and the open problems. */
+export const showPlan = async (context: CommandContext): Promise<ExitCode> => {
+	const socketPath = context.socketPath();
+	const response = await queryControl('/v1/plan', {socketPath, signal: context.signal});
+	const decoded = decodeJson(Buffer.from(response), planSchema, MAX_PLAN_BYTES);
+	if (!decoded.ok)
+		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
+			remedy: 'Use the hfs_config of the same version as hekafsd.',
+		});
+	const {out, outColours, width} = context.terminal;
+	if (context.json()) out(response);
+	else {
+		const {report} = await fetchStatus(context);
+		out(formatPlan(decoded.value, report, createPainter(outColours), width));
+	}
+	return EXIT.ok;
 };

@@ -1,18 +1,19 @@
-/** `hfs_config verify`, `rescan`, `remount`, `reload` and `heal`: operations that run in the daemon. */
-import {type Command} from 'commander';
+/** `hfs_config rescan`, `remount`, `reload` and `heal`: operations that run in the daemon. */
+import {type Command, Option} from 'commander';
 import {EXIT, type ExitCode} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from '../context.ts';
 import {findNode} from '../find-node.ts';
 import {createProgressDisplay} from '../terminal.ts';
+import {showPlan} from '../inspect/plan.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
 import {realClock, sleep} from '../../system/util/wait.ts';
 
 const registerHealthCommand = (
 	program: Command,
 	context: CommandContext,
-	name: 'verify' | 'rescan' | 'remount',
+	name: 'rescan' | 'remount',
 	description: string,
 	example: string,
 ): void => {
@@ -26,17 +27,6 @@ const registerHealthCommand = (
 				return health === undefined ? EXIT.ok : healthExitCode(health);
 			}),
 		);
-};
-
-/** Registers `hfs_config verify`. */
-export const registerVerify: RegisterCommand = (program, context) => {
-	registerHealthCommand(
-		program,
-		context,
-		'verify',
-		'Check now that the mounted server set matches the markers; exit codes as for `status`',
-		'check after a change of the server set',
-	);
 };
 
 /** Registers `hfs_config rescan`. */
@@ -137,12 +127,23 @@ const waitUntilHealed = async (context: CommandContext): Promise<ExitCode> => {
 export const registerHeal: RegisterCommand = (program, context) => {
 	program
 		.command('heal')
-		.description('Heal all replicas now and resolve split brain; exit codes as for `status`')
+		.description(
+			'Check the server set, heal all replicas and resolve split brain; exit codes as for `status`',
+		)
 		.option('--keep <node>', "resolve the remaining split brain in favour of this server's replicas")
 		.option('--wait', 'wait until all heals finish, or the rest need a server that is down')
-		.addHelpText('after', '\nExample: heal after a server outage\n  hfs_config heal --wait')
+		.addOption(
+			new Option('--dry-run', 'show the repairs that hekafsd would run now, and the open problems').conflicts(
+				['keep', 'wait'],
+			),
+		)
+		.addHelpText(
+			'after',
+			'\nExamples: heal after a server outage; see what hekafsd will do about a problem\n  hfs_config heal --wait\n  hfs_config heal --dry-run',
+		)
 		.action(
-			context.wrapAction(async ({keep, wait}: {keep?: string; wait?: true}) => {
+			context.wrapAction(async ({keep, wait, dryRun}: {keep?: string; wait?: true; dryRun?: true}) => {
+				if (dryRun === true) return showPlan(context);
 				const request =
 					keep === undefined ? {} : {keep: await findNode(keep, (await fetchStatus(context)).report)};
 				// With --json, only the final state is printed.

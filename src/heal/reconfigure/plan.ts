@@ -143,7 +143,7 @@ export const createNodeFormatter = (
 };
 
 /**
- * Describes a step for `hfs_config plan`, progress output and the log.
+ * Describes a step for `hfs_config heal --dry-run`, progress output and the log.
  * @param formatNode Names a node. Default: its UUID.
  */
 export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid => uuid): string => {

@@ -98,7 +98,7 @@ export interface RepairScheduleOptions extends Pick<RepairOptions, 'measureClock
 	readonly onRepaired: () => Promise<void>;
 }
 
-/** A repair that would be made now, for `hfs_config plan`. */
+/** A repair that would be made now, for `hfs_config heal --dry-run`. */
 export interface PlannedRepair {
 	/** A stable identifier. */
 	readonly name: string;
@@ -148,7 +148,7 @@ export class RepairSchedule {
 		await this.#withLock(() => undefined);
 	}
 
-	/** Lists the repairs that would be made now, or else the stalled heals, for `hfs_config plan`. */
+	/** Lists the repairs that would be made now, or else the stalled heals, for `hfs_config heal --dry-run`. */
 	async listPlanned(): Promise<readonly PlannedRepair[]> {
 		const set = this.#getRepairableSet();
 		if (set === undefined) return [];

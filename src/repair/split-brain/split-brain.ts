@@ -285,12 +285,12 @@ const KINDS: Readonly<Record<ConflictKind, string>> = {
 };
 
 /**
- * Describes a conflict for the log and for `hfs_config plan`.
+ * Describes a conflict for the log and for `hfs_config heal --dry-run`.
  * @param path Formatted for display.
  */
 export const describeConflict = (path: string, kind: ConflictKind): string => `${path} ${KINDS[kind]}`;
 
-/** Describes a conflict, its winner and the quarantined versions, for the log and for `hfs_config plan`. */
+/** Describes a conflict, its winner and the quarantined versions, for the log and for `hfs_config heal --dry-run`. */
 export const describeResolution = (
 	path: string,
 	{kind, winner, losers, why}: Resolution,

@@ -1,4 +1,4 @@
-/** Runs hfs_config's commands in this process against a stub daemon: help, progress, log, history, diff and plan. */
+/** Runs hfs_config's commands in this process against a stub daemon: help, progress, log, history, diff and heal. */
 import {execFile} from 'node:child_process';
 import {createHash} from 'node:crypto';
 import {chmodSync, mkdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
@@ -83,7 +83,7 @@ test('--help lists a command without a group under "Other commands"', t => {
 
 test('--json works before the command', async t => {
 	await using node = await startNode();
-	for (const command of ['status', 'plan', 'version']) {
+	for (const command of ['status', 'heal --dry-run', 'version']) {
 		const {out} = await run(node, `--json ${command}`);
 		t.is(typeof JSON.parse(out), 'object');
 		t.is(out, (await run(node, `${command} --json`)).out);
@@ -137,7 +137,7 @@ test('status falls back to .hekafs/status for a user who may not open the socket
 	t.is(await runAsUser(runDirectory, 'status'), 'HEKAFS_NOT_ROOT\n');
 });
 
-test('plan names a server that is down instead of reporting nothing to do', async t => {
+test('heal --dry-run names a server that is down instead of reporting nothing to do', async t => {
 	const report: StatusReport = {
 		...REPORT,
 		health: 'degraded',
@@ -146,7 +146,7 @@ test('plan names a server that is down instead of reporting nothing to do', asyn
 	const plan = async () => Promise.resolve({summary: 'degraded; nothing to do', steps: []});
 	await using node = await startNode({report: () => report, control: {...recordingControl([]), plan}});
 	t.is(
-		(await run(node, 'plan')).out,
+		(await run(node, 'heal --dry-run')).out,
 		'Health is degraded, but hekafsd has no repair steps to run.\n\nserver-down: beta is down.\n  Start it.\n',
 	);
 });

@@ -108,7 +108,6 @@ test('operations send their options and print the result', async t => {
 	t.is((await run('reload', ...runFlag(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
 	t.is((await run(...runFlag(node), 'heal')).code, EXIT.degraded);
 	await run(...runFlag(node), 'heal', '--keep', 'beta');
-	t.is((await run(...runFlag(node), 'verify')).code, EXIT.refusing);
 	t.deepEqual(node.calls, [
 		{name: 'serve', request: {bootstrap: false, rebuild: false, wait: true}},
 		{name: 'serve', request: {bootstrap: true, rebuild: false, wait: false}},
@@ -118,7 +117,6 @@ test('operations send their options and print the result', async t => {
 		{name: 'reload', request: undefined},
 		{name: 'heal', request: {}},
 		{name: 'heal', request: {keep: NODE_B}},
-		{name: 'verify', request: undefined},
 	]);
 });
 
@@ -179,17 +177,18 @@ test('resolves relative paths from the working directory inside the mount, other
 	]);
 });
 
-test("plan and volfile print the daemon's response", async t => {
+test("heal --dry-run and volfile print the daemon's response", async t => {
 	await using node = await startNode();
-	t.deepEqual(await run(...runFlag(node), 'plan'), {
+	t.deepEqual(await run(...runFlag(node), 'heal', '--dry-run'), {
 		code: 0,
 		out: 'One server is not mounted.\n\n1. mount\n   mount epoch 2\n   because: the record names epoch 2\n',
 		err: '',
 	});
-	t.like(JSON.parse((await run(...runFlag(node), 'plan', '--json')).out), {
+	t.like(JSON.parse((await run(...runFlag(node), 'heal', '--dry-run', '--json')).out), {
 		summary: 'One server is not mounted.',
 	});
 	t.is((await run(...runFlag(node), 'volfile')).out, 'volume afr\nend-volume\n');
+	t.false(node.calls.some(({name}) => name === 'heal'));
 });
 
 test('exits with 2 and a suggestion on wrong arguments', async t => {
@@ -199,6 +198,7 @@ test('exits with 2 and a suggestion on wrong arguments', async t => {
 			/^hfs_config: unknown command 'stauts'\n {2}Did you mean status\? See: hfs_config --help\n$/,
 		],
 		[['status', '--jsn'], /^hfs_config: unknown option '--jsn'\n {2}Did you mean --json\?/],
+		[['heal', '--dry-run', '--wait'], /^hfs_config: option '--dry-run' cannot be used with/],
 		[['retire', 'a', 'b'], /^hfs_config: too many arguments/],
 		[['init', '--from', ''], /^hfs_config: option '--from <dir>'.*\n {2}The path must not be empty/],
 		[[], /^Usage: hfs_config/],
@@ -216,7 +216,7 @@ test('each command has help with an example, and takes --json', async t => {
 	t.deepEqual(await run('help'), await run('--help'));
 	t.deepEqual(await run('help', 'quarantine', 'list'), await run('quarantine', 'list', '--help'));
 	const commands = listLeafCommands(buildCliModel()).map(([words]) => words);
-	for (const name of ['serve', 'retire', 'init', 'volfile', 'status', 'plan', 'heal', 'verify', 'remount'])
+	for (const name of ['serve', 'retire', 'init', 'volfile', 'status', 'heal', 'remount'])
 		t.true(commands.some(words => words.join(' ') === name));
 	const helps = await Promise.all(commands.map(async words => run(...words, '--help')));
 	for (const [i, {code, out}] of helps.entries()) {
@@ -230,9 +230,9 @@ test('each command has help with an example, and takes --json', async t => {
 test('--json prints one document, also for errors', async t => {
 	await using node = await startNode();
 	t.deepEqual(JSON.parse((await run(...runFlag(node), 'serve', '--json')).out), {text: 'serve done'});
-	const verify = await run(...runFlag(node), 'verify', '--json');
-	t.is(verify.code, EXIT.refusing);
-	t.deepEqual(JSON.parse(verify.out), {text: 'verify done', health: 'refusing'});
+	const heal = await run(...runFlag(node), 'heal', '--json');
+	t.is(heal.code, EXIT.degraded);
+	t.deepEqual(JSON.parse(heal.out), {text: 'heal done', health: 'degraded'});
 	t.deepEqual(JSON.parse((await run(...runFlag(node), 'volfile', '--json')).out), {
 		volfile: 'volume afr\nend-volume\n',
 	});

@@ -43,9 +43,7 @@ const REPORTS: Record<string, StatusReport> = {
 		heals: null,
 		members: REPORT.members.map(member => ({...member, connected: false, answers: undefined})),
 		brick: {running: false, port: 24_100, epoch: null},
-		reasons: [
-			{code: 'marker-missing', text: `Marker ${NODE_B} is missing.`, remedy: 'Run: hfs_config verify'},
-		],
+		reasons: [{code: 'marker-missing', text: `Marker ${NODE_B} is missing.`, remedy: 'Run: hfs_config heal'}],
 	},
 	'not-mounted': {
 		...REPORT,
