@@ -191,7 +191,7 @@ export const desiredExport = (
 };
 
 /** Converts a failed start of the brick into a `brick-down` reason. */
-export const toBrickReason = (error: unknown): Reason =>
+const toBrickReason = (error: unknown): Reason =>
 	getErrorCode(error) === 'HEKAFS_BRICK_LOST' && error instanceof Error
 		? reasonFor.brickLost(error.message)
 		: reasonFor.brickDown(

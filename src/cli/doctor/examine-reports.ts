@@ -42,7 +42,7 @@ const describeDifferences = (local: StatusReport, remote: StatusReport, remoteNa
  * not compared, because they usually belong to the services of one node.
  * @param peers The host name and status report of each node that responded.
  */
-export const compareValidators = (
+const compareValidators = (
 	local: StatusReport,
 	peers: ReadonlyArray<readonly [string, StatusReport]>,
 ): readonly Finding[] =>
