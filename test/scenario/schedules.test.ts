@@ -113,7 +113,7 @@ test.serial('servers that return after a recovery follow it, even from a later e
  * recorded seed finds the bug; the following ones take over if a change in src/heal/ shifts the timing.
  */
 const FOUND_BY: Record<keyof typeof PLANTED_BUGS, Schedule | number> = {
-	'all sets use the same export name': 34,
+	'all sets use the same export name': scripted.UNNOTIFIED_CLIENT,
 	'a restart loses the pending change': scripted.RESTART_AFTER_VOTE,
 	'the new brick is marked only after the switchover': 3,
 	'a brick counts as complete although its copy failed': 1,

@@ -1,4 +1,6 @@
 /** Schedules that are too rare among the random ones. Each depends on one protection of the protocol. */
+import {times} from '../../src/system/times.ts';
+import {sleep} from '../../src/system/util/wait.ts';
 import {InvariantViolation} from './cluster-checks.ts';
 import {type Schedule, type ScheduleRun} from './simulated-schedule.ts';
 
@@ -45,6 +47,23 @@ export const UNHEALED_RETIREMENT = script(3, [1, 2], async run => {
 	run.partition([3], [2]);
 	run.cluster.deliveryOf = (_from, _to, {kind}) => (kind === 'announce' ? {delayMs: 3000} : 'delivered');
 	await run.advanceToStep('unlock');
+});
+
+/**
+ * Node 3 is not told of a change, which ends before its next probe, so its gate is still open. The bricks are killed
+ * because one whose export name is unchanged would not restart, and its locks would make the change fail.
+ */
+export const UNNOTIFIED_CLIENT = script(3, [1, 2], async run => {
+	const {cluster} = run;
+	const client = cluster.daemon(3);
+	cluster.deliveryOf = (_from, to) => (to === client.machine.uuid ? 'lost' : 'delivered');
+	run.submit({kind: 'retire', node: 2, subject: 2});
+	await run.advanceToStep('startBricks');
+	const mount = client.overlay!;
+	const up = mount.up.bind(mount);
+	mount.up = async () => sleep(client.node.ports, times.probeTimeoutMs).then(async () => up());
+	for (const node of [1, 2]) cluster.killBrick(node);
+	await run.advance(NOTICE_MS);
 });
 
 /** Server 2 is healed without server 3, which misses a write in flight. Its retirement is rolled back, and it returns. */
