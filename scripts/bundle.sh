@@ -20,10 +20,12 @@ bundle() {
 	node_modules/.bin/esbuild "$@" --bundle --platform=node --target=node20.19 --log-level=warning --external:koffi --alias:msgpackr=msgpackr/pack
 }
 
+# Each thread keeps its source text in memory, and a third of that would be comments and indentation. Names are kept for
+# stack traces.
 bundle_entries() { # bundle_entries NAME-PATTERN ENTRY...
 	local entries=("${@:2}")
 	entries=("${entries[@]/#/dist/src/}")
-	bundle "${entries[@]/%/.js}" --outdir=$out --entry-names="$1" --format=cjs --define:import.meta.url=importMetaUrl \
+	bundle "${entries[@]/%/.js}" --outdir=$out --entry-names="$1" --format=cjs --minify-whitespace --line-limit=200 --define:import.meta.url=importMetaUrl \
 		"--banner:js='use strict'; const importMetaUrl = require('node:url').pathToFileURL(__filename).href;"
 }
 
@@ -31,10 +33,10 @@ rm -rf $out
 bundle_entries '[name]' "${plain[@]}"
 # The crash takeover tells builds apart by the digests in these names (src/daemon/takeover.ts).
 bundle_entries '[name].[hash].bundle' "${cached[@]}"
-# A single character beyond ASCII makes Node.js 24 store the whole file with two bytes per character, in every thread. Strip
-# them from comments. A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
-sed -i -E '1{/^#!/d}; /^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' $out/*.js
+# A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
+sed -i '1{/^#!/d}' $out/*.js
 chmod -x $out/*.js
+# A single character beyond ASCII makes Node.js 24 store the whole file with two bytes per character, in every thread.
 if grep -nP '[^\x00-\x7F]' $out/*.js; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1

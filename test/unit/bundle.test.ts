@@ -52,6 +52,15 @@ test('no bundle contains the unused parts of zod', t => {
 	t.deepEqual(listBundlesWith('zod/v4/locales/de.js'), [], 'only `import * as z` allows tree shaking');
 });
 
+test("the overlay's threads load no module that only the main thread uses", t => {
+	for (const text of ['require("tty")', 'require("node:fs/promises")', 'localeCompare'])
+		t.deepEqual(
+			listBundlesWith(text).filter(name => name.includes('-thread.')),
+			[],
+			text,
+		);
+});
+
 const CODE_CACHE = join(root, 'dist/bin/code-cache.cjs');
 
 test('uses a code cache only if it is intact and matches the source and the flags', async t => {

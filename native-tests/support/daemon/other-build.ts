@@ -21,7 +21,7 @@ const findMainBundle = (program: string): string =>
 
 /** Patches a copied build so that its shared memory layout and handover format count as incompatible. */
 export const makeIncompatible = (program: string): void => {
-	editFile(findMainBundle(program), text => text.replace(/^( *FORMAT = )(\d+);$/m, '$1$2$2;'));
+	editFile(findMainBundle(program), text => text.replace(/\b(FORMAT=\s*)(\d+)/, '$1$2$2'));
 	editFile(path.join(path.dirname(program), 'serving-thread.js'), text => `${text}// another\n`);
 };
 

@@ -32,11 +32,14 @@ type CreateReply = Exclude<ReturnType<FilesystemOps['create']>, number>;
 const TRIES = 8;
 const THIS_DIRECTORY = cstring('.');
 
+// A numeric `localeCompare` would load ICU's collation data.
+const [KERNEL_MAJOR = 0, KERNEL_MINOR = 0] = release().split(/\D/, 2).map(Number);
+
 /**
  * Whether the kernel splits a cached write(2) at every page of the caller's buffer that is not mapped yet, so that each
  * page costs a synchronous write on the servers. Observed on Linux 7.2 and 7.3, but not on 6.12.
  */
-const SPLITS_CACHED_WRITES = release().localeCompare('7.2', 'en', {numeric: true}) >= 0;
+const SPLITS_CACHED_WRITES = KERNEL_MAJOR > 7 || (KERNEL_MAJOR === 7 && KERNEL_MINOR >= 2);
 
 /** Whether a file that is opened with these open(2) flags bypasses the page cache. */
 const bypassesCache = (flags: number): boolean =>
