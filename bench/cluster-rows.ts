@@ -21,7 +21,7 @@ const LIGHT_READS = 4;
 const PERIODIC_WRITES = 3;
 const BURST_WRITES = 15;
 const STATUS_INTERVAL_S = 5;
-/** hekafsd returns unused memory every two minutes (src/daemon/daemon.ts). */
+/** hekafsd returns unused memory every two minutes (src/system/posix/process-memory.ts). */
 const TRIM_INTERVAL_MS = 120_000;
 const STATUS_RUNS = 5;
 const MISSED_FILES = 50;

@@ -15,7 +15,7 @@ import {keyFilePath, keyringFilePath} from '../membership/keys/key-store.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
 import {Validators} from '../overlay/plugins/validators.ts';
 import {exitImmediately, installExitTimeout} from '../system/posix/exit.ts';
-import {dropCodePages, trimMalloc} from '../system/posix/process-memory.ts';
+import {compactHeap, dropCodePages, TRIM_INTERVAL_MS, trimMalloc} from '../system/posix/process-memory.ts';
 import {sendDatagram} from '../system/posix/sockets.ts';
 import {setCommandExecutor} from '../system/subprocess/command.ts';
 import {setSandboxSpawner} from '../system/subprocess/sandbox.ts';
@@ -215,10 +215,8 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 
 const log = createStderrLogger(process.env);
 
-/** How often unused memory is returned to the kernel (ADR-0086). */
-const TRIM_INTERVAL_MS = 120_000;
-
 const trimMemory = (): void => {
+	compactHeap();
 	trimMalloc();
 	dropCodePages();
 };

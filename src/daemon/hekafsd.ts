@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 /** The entry point of hekafsd. Tunes V8 and malloc for low memory use, and only then runs the daemon's modules. */
 import {setFlagsFromString} from 'node:v8';
+import {runInNewContext} from 'node:vm';
 import {hasTestProfile} from '../system/util/timing-profile.ts';
 import {waitForStopSignal} from '../system/util/until-signal.ts';
 
@@ -20,6 +21,11 @@ const keepHeapsSmall = (): void => {
 	for (const flag of FLAGS) setFlagsFromString(flag);
 };
 keepHeapsSmall();
+if (!hasTestProfile()) {
+	// For `compactHeap`. The flag defines `gc` only in new contexts, such as those of the workers.
+	setFlagsFromString('--expose-gc');
+	globalThis.gc = runInNewContext('gc') as typeof gc;
+}
 // Each new heap resets the growth factor to 2 for all heaps (Heap::ConfigureHeap).
 process.on('worker', worker => worker.once('online', keepHeapsSmall));
 // Tune malloc before loading the daemon, or rarely used tables would fill the memory that loading frees.

@@ -6,6 +6,7 @@
  * One sleeping worker, the standby, monitors the reader. It takes over when a request runs long, so that no request
  * waits behind a hung one. The reader resigns by itself before a call that the filesystem knows to be slow.
  */
+import {compactHeapBeforeSleep} from '../system/posix/process-memory.ts';
 import {times} from '../system/times.ts';
 import type {ControlBlock} from './control.ts';
 import {OPCODE} from './wire/abi.ts';
@@ -134,6 +135,7 @@ export class ReaderElection {
 				Atomics.wait(shared, WAKEUPS, wakeups, ++polls > SLOW_POLL_AFTER ? SLOW_POLL_MS : FAST_POLL_MS);
 				continue;
 			}
+			compactHeapBeforeSleep();
 			Atomics.store(shared, ASLEEP, 1);
 			// Check again after the store: a request that began before it did not wake the standby.
 			if (this.#control.runningToken(reader - 1) === 0)

@@ -8,6 +8,7 @@ import {fstatfs, FUSE_SUPER_MAGIC, STATFS, STATFS_SIZE} from '../../system/posix
 import {isErrno} from '../../system/posix/errno.ts';
 import {close} from '../../system/posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../../system/posix/mount.ts';
+import {compactHeapBeforeSleep} from '../../system/posix/process-memory.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import {monotonicMs, steadyMs} from '../../system/util/steady-clock.ts';
 import {HandleReopener} from '../reopen-handles.ts';
@@ -133,6 +134,7 @@ const runMainLoop = (fd: number): void => {
 		openDeferredHandles();
 		maintainLocks(reclaimer);
 		if (handles.hasRetired) closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
+		if (nextDelayMs() === Infinity) compactHeapBeforeSleep();
 	}
 };
 

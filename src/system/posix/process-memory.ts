@@ -1,5 +1,7 @@
-/** Reduces this process's memory outside the V8 heaps: glibc's malloc arenas, and the mapped pages of the binary. */
+/** Reduces this process's memory: the V8 heaps, glibc's malloc arenas, and the mapped pages of the binary. */
 import {readFileSync} from 'node:fs';
+import {getHeapStatistics} from 'node:v8';
+import {monotonicMs} from '../util/steady-clock.ts';
 import {bind} from './libc.ts';
 
 const sysMallopt = bind<(parameter: number, value: number) => number>('int mallopt(int param, int value)');
@@ -25,6 +27,42 @@ export const limitMallocOverhead = (): void => {
  * holes throughout: 16 MiB after a minute of stress. Takes milliseconds.
  */
 export const trimMalloc = (): void => void sysMallocTrim(0);
+
+/** How often unused memory is returned to the kernel (ADR-0086). */
+export const TRIM_INTERVAL_MS = 120_000;
+/** More than a heap grows between two of V8's own collections on an idle node, so only work causes a compaction. */
+const COMPACT_AT_GROWTH = 1.25;
+
+const getHeapBytes = (): number => {
+	const statistics = getHeapStatistics();
+	return statistics.total_physical_size + statistics.external_memory;
+};
+
+/** Each thread has its own instance of this module. */
+let compactedBytes = 0;
+let checkedAtMs = -Infinity;
+
+/**
+ * Collects this thread's garbage and releases the free pages, if its heap has grown since the last time. Blocks for
+ * about 5 ms per MiB of heap. Does nothing without V8's flag `--expose-gc`.
+ */
+export const compactHeap = (): void => {
+	if (globalThis.gc === undefined || getHeapBytes() < COMPACT_AT_GROWTH * compactedBytes) return;
+	// Only this flavor also shrinks the young generation. Node.js 20 lacks it, and runs only a minor collection.
+	globalThis.gc({type: 'major', flavor: 'last-resort'});
+	compactedBytes = getHeapBytes();
+	trimMalloc();
+};
+
+/**
+ * Calls `compactHeap` at most once in TRIM_INTERVAL_MS. A thread without an event loop calls this before it sleeps,
+ * because V8 would keep its garbage until it allocates again.
+ */
+export const compactHeapBeforeSleep = (): void => {
+	if (monotonicMs() < checkedAtMs + TRIM_INTERVAL_MS) return;
+	checkedAtMs = monotonicMs();
+	compactHeap();
+};
 
 const sysMadvise = bind<(address: bigint, length: bigint, advice: number) => number>(
 	'int madvise(uintptr_t address, size_t length, int advice)',

@@ -46,3 +46,16 @@ test('dropping the code pages reduces the RSS, and the process keeps working', a
 	t.true(saved > 10 << 20, `${saved} bytes`);
 	t.is(sorted, '123');
 });
+
+test('compacts a heap again only after it has grown, and not before each sleep', async t => {
+	const program = `
+		const {compactHeap, compactHeapBeforeSleep} = await import(${JSON.stringify(MODULE)});
+		let collections = 0;
+		globalThis.gc = () => collections++;
+		const count = action => (action(), collections);
+		const counts = [count(compactHeapBeforeSleep), count(compactHeap)];
+		globalThis.grown = Buffer.alloc(32 << 20);
+		console.log(...counts, count(compactHeapBeforeSleep), count(compactHeap));`;
+	const {stdout} = await run(process.execPath, ['--input-type=module', '-e', program]);
+	t.is(stdout, '1 1 1 2\n');
+});
