@@ -24,14 +24,11 @@ const ASLEEP = 3;
 const VACANCIES = 4;
 const FIELD_COUNT = 5;
 
-/** The standby's poll interval. It takes over once a request has run for one to two intervals. */
-const FAST_POLL_MS = 1;
 /**
- * The poll interval after SLOW_POLL_AFTER polls without a takeover. Each poll is a wake-up, and at the fast rate they
- * cost a tenth of a CPU.
+ * The standby's poll interval. It takes over once a request has run for one to two intervals. That exceeds a usual check
+ * of the lease, which would otherwise move a busy reader's requests to another thread every 20 ms.
  */
-const SLOW_POLL_MS = 4;
-const SLOW_POLL_AFTER = 20;
+const POLL_MS = 4;
 /** After this many polls without a request, the standby sleeps until it is woken. */
 const IDLE_POLLS = 20;
 /**
@@ -39,8 +36,11 @@ const IDLE_POLLS = 20;
  * vacant standby role after a missed wake-up, or notices that the pool should shrink.
  */
 const SLEEP_MS = 250;
-/** Listings stay on the thread that read the directory. If one runs long, the standby still takes over. */
-const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS]);
+/**
+ * Listings stay on the thread that read the directory. So does STATFS, which fts(3) sends in each walk, or every worker
+ * would compile the code that serves the walk. If one of these runs long, the standby still takes over.
+ */
+const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS, OPCODE.STATFS]);
 
 /** Allocates the shared memory for `ReaderElection`. */
 export const createElectionBuffer = (): SharedArrayBuffer =>
@@ -117,7 +117,6 @@ export class ReaderElection {
 		const shared = this.#shared;
 		let previous = 0;
 		let idlePolls = 0;
-		let polls = 0;
 		for (;;) {
 			// Read the counter first: the session may end right after the check.
 			const wakeups = Atomics.load(shared, WAKEUPS);
@@ -131,7 +130,7 @@ export class ReaderElection {
 			idlePolls = running === previous && running === 0 ? idlePolls + 1 : 0;
 			previous = running;
 			if (idlePolls < IDLE_POLLS) {
-				Atomics.wait(shared, WAKEUPS, wakeups, ++polls > SLOW_POLL_AFTER ? SLOW_POLL_MS : FAST_POLL_MS);
+				Atomics.wait(shared, WAKEUPS, wakeups, POLL_MS);
 				continue;
 			}
 			Atomics.store(shared, ASLEEP, 1);
