@@ -9,7 +9,7 @@ import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
 export type SessionEndReason = Exclude<(typeof END_REASONS)[number], 'running'>;
 
-/** Indexes of the header fields. END is also notified for each request; see `waitForRequest`. */
+/** Indexes of the header fields. */
 const END = 0;
 /**
  * Number of free workers: those that read from the device, wait to become the reader, or run a local request. A worker
@@ -24,6 +24,8 @@ const PAUSED = 5;
 /** Number of workers that are reading from the device or handling a request. */
 const BUSY = 6;
 const USED_SLOTS = 7;
+/** 1 while `waitForRequest` waits on this field. Atomics.notify takes a process-wide mutex even if nothing waits. */
+const AWAITED = 8;
 const HEADER_FIELDS = 16;
 
 /** Indexes of the fields in a worker's slot. STATE is a sequence number times 4, plus IDLE, RUNNING or ANSWERED. */
@@ -116,14 +118,18 @@ export class ControlBlock {
 	/** Ends the session. Only the first reason is recorded. */
 	end(reason: SessionEndReason): void {
 		Atomics.compareExchange(this.#shared, END, 0, END_REASONS.indexOf(reason));
-		Atomics.notify(this.#shared, END);
+		this.#wakeWaiters();
 	}
 	/**
 	 * Resolves at the next `countRequest` or `beginRequest`, or at the end of the session. The wait cannot be cancelled,
 	 * and does not keep the process alive.
 	 */
 	async waitForRequest(): Promise<void> {
-		await Atomics.waitAsync(this.#shared, END, 0).value;
+		Atomics.store(this.#shared, AWAITED, 1);
+		if (this.ended === undefined) await Atomics.waitAsync(this.#shared, AWAITED, 1).value;
+	}
+	#wakeWaiters(): void {
+		if (Atomics.exchange(this.#shared, AWAITED, 0) === 1) Atomics.notify(this.#shared, AWAITED);
 	}
 	/** Why the session ended; undefined while it runs. */
 	get ended(): SessionEndReason | undefined {
@@ -315,7 +321,7 @@ export class ControlBlock {
 		shared[at + NODEID] = nodeid;
 		Atomics.store(shared, at + STATE, ((shared[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
 		this.setDequeuing(slot, false);
-		Atomics.notify(shared, END);
+		this.#wakeWaiters();
 	}
 
 	/** Set it before taking a request from the queue, so that `followsRelease` cannot miss it. `beginRequest` clears it. */
@@ -409,7 +415,7 @@ export class ControlBlock {
 		this.#shared[at + REQUESTS]!++;
 		this.#shared[at + READ_LOW] = uniqueLow;
 		this.#shared[at + READ_HIGH] = uniqueHigh;
-		Atomics.notify(this.#shared, END);
+		this.#wakeWaiters();
 	}
 
 	/** Any thread: returns the request that runs in a slot, unless it already has a reply. */

@@ -13,6 +13,7 @@ import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from './wire/request.ts';
 import {Errno, errnoName} from '../system/posix/errno.ts';
 import {read, write} from '../system/posix/files.ts';
+import {monotonicMs} from '../system/util/steady-clock.ts';
 
 /** The session passes this to each worker as `workerData.fuse`. */
 export interface WorkerContext {
@@ -301,9 +302,9 @@ class ServingThread {
 		);
 		this.#election.beforeRequest(opcode);
 		if (testsLock(opcode)) this.#lockWaits.awaitReleases();
-		const startMs = performance.now();
+		const startMs = monotonicMs();
 		const result = this.#runOperation();
-		this.#stats.recordDuration(opcode, performance.now() - startMs);
+		this.#stats.recordDuration(opcode, monotonicMs() - startMs);
 		const mayReply = this.#control.finishRequest(this.#context.slot);
 		if (result === WOULD_BLOCK) {
 			if (mayReply) this.#park(sinceMs);

@@ -17,8 +17,12 @@ export const assumeBytePath = (latin1: string): BytePath =>
 	latin1 as BytePath;
 
 /** Converts the bytes of a path to a string, without loss. */
-export const toBytePath = ({buffer, byteOffset, length}: Uint8Array): BytePath =>
-	assumeBytePath(Buffer.from(buffer, byteOffset, length).toString('latin1'));
+export const toBytePath = (bytes: Uint8Array): BytePath =>
+	assumeBytePath(
+		(Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)).toString(
+			'latin1',
+		),
+	);
 
 /** The inverse of `toBytePath`. */
 export const pathToBytes = (path: BytePath): Buffer => Buffer.from(path, 'latin1');

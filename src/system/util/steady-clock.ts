@@ -1,5 +1,8 @@
 /** A monotonic clock that all threads share. */
 
+/** The global is a getter, which costs as much as reading the clock. */
+const {performance} = globalThis;
+
 /**
  * performance.now() starts at 0 in each thread. Adding this offset is four times faster than reading CLOCK_MONOTONIC
  * as a bigint. A delay between the two readings makes the offset too small, and the thread would then use a lease
