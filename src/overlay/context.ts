@@ -77,6 +77,8 @@ export class ThreadContext {
 	isNewFile = true;
 	/** Set by a LOOKUP that could not reach its directory, even if it reports the name as absent. */
 	isParentStale = false;
+	/** Counts this thread's replies from the mirror under a lease, so that an earlier stage can recognize one. */
+	mirrorReplies = 0;
 	readonly #checkLinkedWrite: ThreadContextParts['checkLinkedWrite'];
 	readonly #gate: GateReader;
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);

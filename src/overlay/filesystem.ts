@@ -44,6 +44,7 @@ import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 import {withFollowedDirectories} from './stages/follow-directories.ts';
 import {withHold} from './stages/hold-changes.ts';
+import {withKeptPages} from './stages/keep-pages.ts';
 import {withRecentFiles} from './stages/remember-files.ts';
 import {type FindInode, withStaleInodes} from './stages/stale-inodes.ts';
 
@@ -114,6 +115,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.
 		next => withVirtual(next, new VirtualFiles({statusBuffer, failures, handles, guard, onControl})),
+		// Let the kernel keep the pages that it has read from the current mirror.
+		next => withKeptPages(next, ctx, tables.pages),
 		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
 		// The kernel asks for `security.capability` before writes, which must not cost a lease check.

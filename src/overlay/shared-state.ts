@@ -6,6 +6,7 @@ import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../store/mirror/dirty-queue.ts';
 import {InodeScopes, createInodeScopeBuffer} from './tables/inode-scopes.ts';
+import {CachedPages, createPageBuffer} from './tables/cached-pages.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
@@ -67,6 +68,7 @@ export interface OverlayBuffers {
 	readonly walks: SharedArrayBuffer;
 	readonly lookups: SharedArrayBuffer;
 	readonly refreshes: SharedArrayBuffer;
+	readonly pages: SharedArrayBuffer;
 	readonly hold: SharedArrayBuffer;
 	readonly recent: SharedArrayBuffer;
 }
@@ -99,6 +101,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	walks: createWalkBuffer(),
 	lookups: createLookupBuffer(),
 	refreshes: createRefreshBuffer(INODES_MAX),
+	pages: createPageBuffer(INODES_MAX),
 	hold: createHoldBuffer(),
 	recent: createRecentBuffer(),
 });
@@ -129,6 +132,7 @@ export interface OverlayTables {
 	readonly lookups: Int32Array;
 	/** See `createRefreshBuffer`. */
 	readonly refreshes: Int32Array;
+	readonly pages: CachedPages;
 	readonly hold: ChangeHold;
 	readonly recent: RecentFiles;
 }
@@ -160,6 +164,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		walks: new Int32Array(state.walks),
 		lookups: new Int32Array(state.lookups),
 		refreshes: new Int32Array(state.refreshes),
+		pages: new CachedPages(state.pages),
 		hold: new ChangeHold(state.hold),
 		recent: new RecentFiles(state.recent),
 	};

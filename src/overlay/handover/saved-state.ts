@@ -7,6 +7,7 @@ import {type SeenRecord} from '../../store/mirror/dirty-queue.ts';
 import {errnoName} from '../../system/posix/errno.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import {type ConnectionsRecord, restoreConnections, saveConnections} from '../locks/brick-connections.ts';
+import {opensForWriting} from '../mutating.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	BLOCK,
@@ -208,7 +209,7 @@ export const saveMountState = (
 /** Restores the tables. Call before the first request is served. */
 export const restoreTables = (
 	state: OverlayBuffers,
-	{inodes, ring, root, dirtyQueue, dirtyHandles, handles: table}: OverlayTables,
+	{inodes, ring, root, dirtyQueue, dirtyHandles, pages, handles: table}: OverlayTables,
 	{nodes, handles, staged, connections, root: attributes, unwritten = [], seen = []}: OverlayHandover,
 ): void => {
 	// No generation is current yet, so requests that need one wait.
@@ -217,6 +218,9 @@ export const restoreTables = (
 	restoreHandles(state, handles);
 	// It is not known which of them have written, so the history records each at its next close(2).
 	for (const {fh} of table.listWriters()) dirtyHandles.mark(fh, 0);
+	// Nor is it known which of them were opened with FOPEN_KEEP_CACHE.
+	for (const {kind, nodeid, fh, flags} of handles)
+		if (kind === 'file' && !opensForWriting(flags)) pages.markKept(nodeid, fh);
 	restoreStaging(state.staging, staged);
 	restoreConnections(state.connections, connections);
 	dirtyQueue.restoreSeen(seen);

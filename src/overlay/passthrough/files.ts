@@ -124,11 +124,10 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 
 		flush(_caller, nodeid, fh, lockOwner) {
 			releaseOwnerLocks(nodeid, lockOwner);
-			const handle = handles.pin(fh);
+			const handle = handles.peek(fh);
 			if (handle === undefined) return Errno.EBADF;
-			const writable = reopener.unpinAfter(handle, () => opensForWriting(handle.flags));
 			// Each close(2) may report an error of earlier writes.
-			return writable ? guard.sync(generation => reopener.flush(fh, generation)) : 0;
+			return opensForWriting(handle.flags) ? guard.sync(generation => reopener.flush(fh, generation)) : 0;
 		},
 
 		release: (_caller, nodeid, fh, flockOwner) => {

@@ -17,8 +17,7 @@ import {ListedNames, hashName} from '../passthrough/listed-names.ts';
 import {LEASED_MIRROR, mirrorSerial} from '../tables/current-root.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFREG} from '../tables/identity.ts';
-import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
-import {loadSnapshot, readSnapshot, saveSnapshot, type Snapshot, SNAPSHOT_MAX_BYTES} from './snapshots.ts';
+import {type Dentry, NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {hasSameAccess, type RecentFiles} from '../tables/recent-files.ts';
 
 const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, EROFS, ESTALE} =
@@ -26,11 +25,13 @@ const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXI
 const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 const BLOCK_BYTES = 4096;
-const DOTS = ['.', '..'].map(name => Buffer.from(name));
 /** Same value as in libfuse. glibc skips entries with inode number 0. */
 const UNKNOWN_INO = 0xffff_ffffn;
 /** PATH_MAX / 2, the maximum path depth. Also ends the walk if a stale table contains a directory cycle. */
 const DEPTH_MAX = 2048;
+const JOINED_PATHS = 64;
+/** Larger files are opened on the servers while those are reachable. */
+export const MIRROR_OPEN_MAX_BYTES = 128 * 1024;
 
 /** The operations that the mirror can serve. */
 export type MirrorOperations = Pick<
@@ -65,11 +66,20 @@ interface Located {
 	readonly content?: Buffer;
 }
 
+/** An inode's last known name, joined with the path of its directory. */
+interface JoinedPath {
+	readonly dentry: Dentry;
+	readonly directory: BytePath;
+	readonly path: BytePath;
+}
+
 /** Finds inodes and names in the mirror. Errors are those of `MirrorReader`, unless noted. */
 class MirrorLocator {
 	readonly #ctx: ThreadContext;
 	readonly #view: MirrorReader;
 	readonly #recent: RecentFiles | undefined;
+	/** Recent results by node ID modulo JOINED_PATHS. A new string must be built and hashed for each path component. */
+	readonly #joined = new Array<JoinedPath | undefined>(JOINED_PATHS).fill(undefined);
 	#uncommitted = {generation: 0, name: new Set<BytePath>(), listing: new Set<BytePath>()};
 
 	constructor(ctx: ThreadContext, view: MirrorReader, recent: RecentFiles | undefined) {
@@ -100,12 +110,17 @@ class MirrorLocator {
 	 */
 	findInode(nodeid: number, depth = 0): Located | Errno {
 		if (nodeid === ROOT_NODEID) return this.#at('');
-		const dentry = this.#ctx.inodes.getDentry(nodeid);
+		const {inodes} = this.#ctx;
+		const joined = this.#joined[nodeid % JOINED_PATHS];
+		const dentry =
+			joined && inodes.hasDentry(nodeid, joined.dentry) ? joined.dentry : inodes.getDentry(nodeid);
 		if (dentry === undefined || depth === DEPTH_MAX) return ESTALE;
 		const directory = this.findInode(dentry.parent, depth + 1);
 		if (isErrno(directory)) return directory;
 		const ino = this.#ctx.inoOf(nodeid);
-		const path = joinPath(directory.path, toBytePath(dentry.name));
+		const isJoined = joined?.dentry === dentry && joined.directory === directory.path;
+		const path = isJoined ? joined.path : joinPath(directory.path, toBytePath(dentry.name));
+		if (!isJoined) this.#joined[nodeid % JOINED_PATHS] = {dentry, directory: directory.path, path};
 		let found = this.#at(path);
 		if (isErrno(found) ? found === ENOENT : getIno(found.record.statx) !== ino) {
 			if (!this.isOffline) return ESTALE;
@@ -142,12 +157,7 @@ class MirrorLocator {
 	 * Replaces a refusal by the version that clients have last written or read. Any other result supersedes that version.
 	 * @param ino The inode number that the version must have, if any.
 	 */
-	#reconcile(
-		found: Located | Errno,
-		{parent, name}: {readonly parent: number; readonly name: Buffer},
-		path: BytePath,
-		ino?: bigint,
-	): Located | Errno {
+	#reconcile(found: Located | Errno, {parent, name}: Dentry, path: BytePath, ino?: bigint): Located | Errno {
 		const record = isErrno(found) ? undefined : found.record;
 		if (found === ESTALE || (record !== undefined && getFileType(record.statx) === S_IFDIR)) return found;
 		const key = {directory: this.#ctx.inoOf(parent), name};
@@ -207,7 +217,7 @@ export const mirrorOperations = (
 	view: MirrorReader,
 	recent?: RecentFiles,
 ): MirrorOperations => {
-	const {handles, held, reopener, root, dirtyQueue} = ctx;
+	const {handles, held, reopener, root} = ctx;
 	const names = new ListedNames(handles);
 	const locator = new MirrorLocator(ctx, view, recent);
 	const getGeneration = (): number => (locator.isOffline ? root.generation : LEASED_MIRROR);
@@ -239,9 +249,8 @@ export const mirrorOperations = (
 		withInode(nodeid, found => {
 			const {record, content} = found;
 			if (getFileType(record.statx) !== type) return EINVAL;
-			return content
-				? readSnapshot({content}, offset, into)
-				: withFile(found, file => view.read(file, offset, into));
+			if (content === undefined) return withFile(found, file => view.read(file, offset, into));
+			return offset >= content.length ? 0 : content.copy(into, 0, Number(offset));
 		});
 
 	const withHandle = <T>(fh: number, use: (handle: Handle) => T): T | undefined => {
@@ -257,15 +266,6 @@ export const mirrorOperations = (
 		return {fh, openFlags: 0};
 	};
 
-	/** Returns -EFBIG if the file is too large for a snapshot. */
-	const takeSnapshot = (found: Located, revision: number): Snapshot | Errno =>
-		getSize(found.record.statx) > SNAPSHOT_MAX_BYTES
-			? Errno.EFBIG
-			: withFile(found, file => {
-					const content = view.readAll(file);
-					return isErrno(content) ? content : {revision, content};
-				});
-
 	/** Only the servers can tell a lock holder whether its lock was lost. */
 	const needsServers = (fh: number | undefined): boolean =>
 		fh !== undefined &&
@@ -278,9 +278,8 @@ export const mirrorOperations = (
 		view.list(directory, from, (name, next) => {
 			const key = hashName(name);
 			if (names.has(key)) return true;
-			const record = DOTS.some(dots => dots.equals(name))
-				? directory
-				: view.lookUp(joinPath(path, toBytePath(name)));
+			const entry = toBytePath(name);
+			const record = entry === '.' || entry === '..' ? directory : view.lookUp(joinPath(path, entry));
 			// A corrupt file is still listed, but its lookup fails.
 			const [ino, type] = isErrno(record)
 				? [UNKNOWN_INO, DT.UNKNOWN]
@@ -337,34 +336,15 @@ export const mirrorOperations = (
 			};
 		},
 
-		open(_caller, nodeid, flags) {
-			const {revision} = dirtyQueue;
-			return withInode(nodeid, found => {
-				// Content that is not the mirror's must not count as current under a later lease.
-				const snapshot = found.content
-					? {revision: (revision - 1) | 0, content: found.content}
-					: takeSnapshot(found, revision);
-				if (isErrno(snapshot) && !locator.isOffline) return snapshot;
-				const reply = openHandle(nodeid, 'file', flags);
-				if (
-					isErrno(reply) ||
-					isErrno(snapshot) ||
-					saveSnapshot(handles, reply.fh, snapshot) ||
-					locator.isOffline
-				)
-					return reply;
-				handles.close(reply.fh);
-				return Errno.ENOMEM;
-			});
-		},
+		open: (_caller, nodeid, flags) =>
+			withInode(nodeid, ({record}) =>
+				getSize(record.statx) > MIRROR_OPEN_MAX_BYTES && !locator.isOffline
+					? Errno.EFBIG
+					: openHandle(nodeid, 'file', flags),
+			),
 
-		read(_caller, nodeid, fh, offset, _flags, into) {
-			if (needsServers(fh)) return ESTALE;
-			const snapshot = locator.isOffline ? undefined : withHandle(fh, () => loadSnapshot(handles, fh));
-			return snapshot?.revision === dirtyQueue.revision
-				? readSnapshot(snapshot, offset, into)
-				: readContent(nodeid, S_IFREG, offset, into);
-		},
+		read: (_caller, nodeid, fh, offset, _flags, into) =>
+			needsServers(fh) ? ESTALE : readContent(nodeid, S_IFREG, offset, into),
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
 			withInode(nodeid, ({record: {statx}}): bigint | Errno => {

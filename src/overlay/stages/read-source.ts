@@ -26,9 +26,11 @@ type ReadHandler<A extends readonly unknown[], T> = (...args: A) => T | Errno;
 export const withReadSource = (
 	mount: FilesystemOps,
 	mirror: MirrorOperations,
-	{root, lease, guard}: Pick<ThreadContext, 'root' | 'lease' | 'guard'>,
+	ctx: Pick<ThreadContext, 'root' | 'lease' | 'guard' | 'mirrorReplies'>,
 	counts: Pick<LeaseTable, 'countRead'>,
 ): FilesystemOps => {
+	const {root, lease, guard} = ctx;
+
 	/** Uses the mirror while it has replaced the mount, and retries on the other side if a switch interrupts the read. */
 	const byQuorum =
 		<A extends readonly unknown[], T>(
@@ -66,6 +68,7 @@ export const withReadSource = (
 				const result = fromMirror(...args);
 				if (!isErrno(result) || FINAL_ERRORS.has(result)) {
 					counts.countRead(source);
+					ctx.mirrorReplies++;
 					return result;
 				}
 			}

@@ -10,6 +10,7 @@ import {O} from '../../system/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {statCached} from '../inode-resolver.ts';
+import {LEASED_MIRROR} from '../tables/current-root.ts';
 import {
 	hasSameAccess,
 	RECENT_MAX_BYTES,
@@ -141,6 +142,8 @@ class RecentTracker {
 
 	/** @param isComplete False after a failed write, which leaves the last complete version. */
 	endWriting(nodeid: number, fh: number, isComplete: boolean): void {
+		// The open of such a handle has not reached this stage.
+		if (this.#ctx.handles.peek(fh)?.generation === LEASED_MIRROR) return;
 		this.#startedAt = this.#table.clock;
 		this.#change(nodeid, file => {
 			if (file.writer !== fh) return file;

@@ -106,7 +106,12 @@ export class HandleTable {
 
 	/** Whether a client has the file open. */
 	isOpen(nodeid: number): boolean {
-		return this.#lock.run(() => findOpenHandles(this.#shared, this.#buckets, nodeid, 'file').length > 0);
+		return this.countOpen(nodeid) > 0;
+	}
+
+	/** Returns the number of the file's open handles. */
+	countOpen(nodeid: number): number {
+		return this.#lock.run(() => findOpenHandles(this.#shared, this.#buckets, nodeid, 'file').length);
 	}
 
 	/** Whether there are handles for `takeRetired`, in any generation. */
@@ -164,6 +169,14 @@ export class HandleTable {
 		return this.#lock.run(() => {
 			const existing = this.#findLockHandle(handle.nodeid, handle.owner);
 			return this.#pin(existing ?? (this.#openWith(handle, bytes) & SLOT_MASK) * WORDS);
+		});
+	}
+
+	/** Like `pin`, for a caller that does not use the descriptor. Needs no `unpin`. */
+	peek(fh: number): Handle | undefined {
+		return this.#lock.run(() => {
+			const at = this.#slot(fh);
+			return at === 0 ? undefined : readHandle(this.#shared, at);
 		});
 	}
 

@@ -212,14 +212,7 @@ export class InodeTable {
 	findByName(parent: number, name: Uint8Array): number {
 		const shared = this.#shared;
 		return this.#lock.run(() => {
-			for (let n = FIRST_NODEID; n < shared[HIGH_WATER]!; n++) {
-				const at = n * WORDS;
-				const matches =
-					shared[at + PARENT] === parent &&
-					shared[at + NAME] !== 0 &&
-					this.#names.equals(shared[at + NAME]!, shared[at + NAME_LENGTH]!, name);
-				if (matches) return n;
-			}
+			for (let n = FIRST_NODEID; n < shared[HIGH_WATER]!; n++) if (this.#hasDentry(n, parent, name)) return n;
 			return 0;
 		});
 	}
@@ -249,6 +242,21 @@ export class InodeTable {
 		});
 	}
 
+	/** Whether `getDentry` would return this name. */
+	hasDentry(nodeid: number, {parent, name}: Dentry): boolean {
+		return this.#lock.run(() => this.#hasDentry(nodeid, parent, name));
+	}
+
+	#hasDentry(nodeid: number, parent: number, name: Uint8Array): boolean {
+		const shared = this.#shared;
+		const at = nodeid * WORDS;
+		return (
+			shared[at + NAME] !== 0 &&
+			shared[at + PARENT] === parent &&
+			this.#names.equals(shared[at + NAME]!, shared[at + NAME_LENGTH]!, name)
+		);
+	}
+
 	/** Records the file's new name after RENAME or LINK. */
 	recordMove(nodeid: number, parent: number, name: Uint8Array): void {
 		this.#lock.run(() => {
@@ -265,16 +273,7 @@ export class InodeTable {
 	 */
 	recordUnlink(nodeid: number, parent: number, name: Uint8Array, last: boolean): void {
 		this.#lock.run(() => {
-			const at = nodeid * WORDS;
-			const shared = this.#shared;
-			const nameBlock = shared[at + NAME]!;
-			if (
-				last ||
-				(nameBlock !== 0 &&
-					shared[at + PARENT] === parent &&
-					this.#names.equals(nameBlock, shared[at + NAME_LENGTH]!, name))
-			)
-				this.#clearDentry(nodeid);
+			if (last || this.#hasDentry(nodeid, parent, name)) this.#clearDentry(nodeid);
 			if (last) this.#unhash(nodeid);
 		});
 	}
@@ -429,13 +428,7 @@ export class InodeTable {
 	#setDentry(nodeid: number, parent: number, name: Uint8Array): boolean {
 		const shared = this.#shared;
 		const at = nodeid * WORDS;
-		const nameBlock = shared[at + NAME]!;
-		if (
-			nameBlock !== 0 &&
-			shared[at + PARENT] === parent &&
-			this.#names.equals(nameBlock, shared[at + NAME_LENGTH]!, name)
-		)
-			return true;
+		if (this.#hasDentry(nodeid, parent, name)) return true;
 		const block = this.#names.store(name);
 		if (block === 0) return false;
 		shared[parent * WORDS + CHILDREN] = shared[parent * WORDS + CHILDREN]! + 1;

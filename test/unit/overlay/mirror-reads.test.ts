@@ -2,7 +2,14 @@
 import * as fs from 'node:fs';
 import {dirname} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../../src/fuse/filesystem.ts';
+import {
+	type AttrReply,
+	type Caller,
+	type Entry,
+	type FilesystemOps,
+	type OpenReply,
+} from '../../../src/fuse/filesystem.ts';
+import {FOPEN} from '../../../src/fuse/wire/abi.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
 import {type JournalRecord} from '../../../src/store/journal/format.ts';
@@ -14,7 +21,7 @@ import {statAt, statDescriptor} from '../../../src/overlay/inode-resolver.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {type InodeFate} from '../../../src/store/history/find-inode.ts';
 import {encodeFileRecord, getIno, normalizeStatx} from '../../../src/store/mirror/record.ts';
-import {SNAPSHOT_MAX_BYTES} from '../../../src/overlay/stages/snapshots.ts';
+import {MIRROR_OPEN_MAX_BYTES} from '../../../src/overlay/stages/mirror-reads.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {Errno, errnoName, isErrno} from '../../../src/system/posix/errno.ts';
@@ -23,6 +30,7 @@ import {cstring} from '../../../src/system/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {countDescriptors} from '../../support/descriptors.ts';
+import {monotonicMs} from '../../../src/system/util/steady-clock.ts';
 import {ScratchMirror, until} from '../../support/scratch-mirror.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
@@ -260,10 +268,10 @@ test('a path walk that loses its file twice gets the second one, which cannot be
 	t.is(into.toString('latin1', 0, ops.read(CALLER, nodeid, fh, 0n, 0, into)), 'second!');
 });
 
-test('opens a file on the servers if it is too large for a snapshot', async t => {
+test('opens a large file on the servers', async t => {
 	const {mirror, ops, prove} = await setUp(t, {
-		large: 'x'.repeat(SNAPSHOT_MAX_BYTES + 1),
-		fits: 'x'.repeat(SNAPSHOT_MAX_BYTES),
+		large: 'x'.repeat(MIRROR_OPEN_MAX_BYTES + 1),
+		fits: 'x'.repeat(MIRROR_OPEN_MAX_BYTES),
 	});
 	prove();
 	for (const name of ['large', 'fits']) {
@@ -333,4 +341,90 @@ test('without quorum, refuses the paths of a transaction until the mirror has th
 	t.deepEqual(listPending(), outdated);
 	outdated = [];
 	await until('the list is empty', () => listPending().length === 0);
+});
+
+/** Sets up a proved mirror with one file, and the requests that the kernel sends for it. */
+const setUpPages = async (t: ExecutionContext) => {
+	const fixture = await setUp(t, {conf: 'one'});
+	const {ops, leases, prove} = fixture;
+	prove();
+	const lease = {remainingMs: 60_000};
+	const check = leases.check.bind(leases);
+	leases.check = (...args) => ({...check(...args), endMs: monotonicMs() + lease.remainingMs});
+	// Casts: the file exists.
+	const lookUp = (): Entry => ops.lookup(CALLER, ROOT_NODEID, cstring('conf')) as Entry;
+	const {nodeid} = lookUp();
+	const openFile = (flags: number = O.RDONLY) => {
+		const {fh, openFlags} = ops.open(CALLER, nodeid, flags, false) as OpenReply;
+		return {
+			fh,
+			isKept: (openFlags & FOPEN.KEEP_CACHE) !== 0,
+			read: () => t.true(ops.read(CALLER, nodeid, fh, 0n, 0, Buffer.alloc(16)) > 0),
+			close: () => ops.release(CALLER, nodeid, fh, undefined),
+		};
+	};
+	/** Opens, reads and closes the file. Returns whether the kernel has kept its pages. */
+	const cat = (): boolean => {
+		const {isKept, read, close} = openFile();
+		if (!isKept) read();
+		close();
+		return isKept;
+	};
+	return {...fixture, lease, nodeid, lookUp, openFile, cat};
+};
+
+test('keeps the pages of a file until the mirror changes, and only under a lease', async t => {
+	const {mirror, lease, cat, update, loseQuorum} = await setUpPages(t);
+	t.deepEqual([cat(), cat(), cat()], [false, true, true]);
+	mirror.write('conf', 'other');
+	await update();
+	t.deepEqual([cat(), cat()], [false, true]);
+	lease.remainingMs = 0;
+	t.false(cat(), 'the lease has ended during the request');
+	lease.remainingMs = 60_000;
+	t.true(cat());
+	loseQuorum();
+	t.deepEqual([cat(), cat()], [false, false]);
+});
+
+test('keeps no pages until a read shows that the kernel has dropped the earlier ones', async t => {
+	const {openFile, cat} = await setUpPages(t);
+	const earlier = openFile();
+	const unread = openFile();
+	earlier.read();
+	for (const file of [earlier, unread]) file.close();
+	openFile().close();
+	t.deepEqual([cat(), cat()], [false, true]);
+});
+
+test('keeps no pages that the servers have filled, or that a writer may have changed', async t => {
+	const {leases, openFile, cat, prove} = await setUpPages(t);
+	cat();
+	const reader = openFile();
+	leases.excludeMirror();
+	reader.read();
+	prove();
+	reader.read();
+	reader.close();
+	t.deepEqual([cat(), cat()], [false, true]);
+	const writer = openFile(O.RDWR);
+	t.deepEqual([writer.isKept, cat(), cat()], [false, false, false]);
+	writer.close();
+	t.deepEqual([cat(), cat()], [false, true]);
+});
+
+test('drops kept pages with the next attributes, since a change may preserve the size and the mtime', async t => {
+	const {ops, nodeid, lookUp, openFile, cat} = await setUpPages(t);
+	// Cast: the file exists.
+	const getattr = (fh?: number): AttrReply => ops.getattr(CALLER, nodeid, fh) as AttrReply;
+	cat();
+	cat();
+	t.true(lookUp().attrTimeoutMs > 0);
+	const {fh} = openFile();
+	t.is(lookUp().attrTimeoutMs, 0);
+	t.like(getattr(), {attrTimeoutMs: 0, invalidatesPages: undefined});
+	t.like(ops.setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o600}), {attrTimeoutMs: 0});
+	t.like(getattr(fh), {attrTimeoutMs: 0, invalidatesPages: true});
+	t.not(getattr(fh).invalidatesPages, true);
+	t.true(getattr().attrTimeoutMs > 0);
 });

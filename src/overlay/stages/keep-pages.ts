@@ -1,0 +1,71 @@
+/**
+ * Lets the kernel keep a file's pages across open(2) (FOPEN_KEEP_CACHE), which saves the READ. Any other open drops them.
+ *
+ * An inode's pages are *current* if the kernel has dropped them, and the mirror has answered all READs since, under a
+ * lease and in its present revision. The kernel drops them only when the client's thread next runs, so the evidence is
+ * not the reply to OPEN, but a READ with that handle.
+ *
+ * A later change that preserves the size and the mtime would not make the kernel drop the kept pages. They therefore
+ * serve a descriptor only until the attributes expire that the kernel had at the time of the open.
+ */
+import {type AttrReply, type FilesystemOps} from '../../fuse/filesystem.ts';
+import {FOPEN} from '../../fuse/wire/abi.ts';
+import {type Errno, isErrno} from '../../system/posix/errno.ts';
+import {type ThreadContext} from '../context.ts';
+import {opensForWriting} from '../mutating.ts';
+import {type CachedPages} from '../tables/cached-pages.ts';
+
+/** Stage that sets FOPEN_KEEP_CACHE, and tracks where the cached pages have come from. */
+export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: CachedPages): FilesystemOps => {
+	const {handles, lease, dirtyQueue} = ctx;
+
+	/** Returns whether a new handle may use the cached pages. */
+	const tryKeep = (nodeid: number, fh: number): boolean => {
+		// A writer changes the pages without a READ, even if its write fails.
+		if (handles.countOpen(nodeid) !== 1 || !pages.areCurrent(nodeid, dirtyQueue.revision)) return false;
+		pages.markKept(nodeid, fh);
+		// After the lease, another thread may have sent the attributes of a later version without seeing the mark.
+		return lease.cacheMs > 0;
+	};
+
+	/** Makes the kernel send a GETATTR before it reads kept pages. */
+	const limitCaching = <T extends AttrReply>(nodeid: number, reply: T | Errno): T | Errno =>
+		isErrno(reply) || !pages.areKept(nodeid) ? reply : {...reply, attrTimeoutMs: 0};
+
+	return {
+		...ops,
+		open(caller, nodeid, flags, kill) {
+			const {mirrorReplies} = ctx;
+			const reply = ops.open(caller, nodeid, flags, kill);
+			if (isErrno(reply) || opensForWriting(flags) || ctx.mirrorReplies === mirrorReplies) return reply;
+			if (tryKeep(nodeid, reply.fh)) return {fh: reply.fh, openFlags: reply.openFlags | FOPEN.KEEP_CACHE};
+			pages.noteDrop(nodeid, reply.fh);
+			return reply;
+		},
+		read(caller, nodeid, fh, offset, flags, into) {
+			const {mirrorReplies} = ctx;
+			const {revision} = dirtyQueue;
+			const count = ops.read(caller, nodeid, fh, offset, flags, into);
+			if (count >= 0 && ctx.mirrorReplies !== mirrorReplies) pages.noteMirrorRead(nodeid, fh, revision);
+			else pages.forget(nodeid);
+			return count;
+		},
+		release(caller, nodeid, fh, flockOwner) {
+			if (opensForWriting(handles.peek(fh)?.flags ?? 0)) pages.forget(nodeid);
+			pages.unmarkKept(nodeid, fh);
+			ops.release(caller, nodeid, fh, flockOwner);
+		},
+		getattr(caller, nodeid, fh) {
+			const reply = ops.getattr(caller, nodeid, fh);
+			if (fh === undefined || isErrno(reply) || !pages.areKept(nodeid)) return limitCaching(nodeid, reply);
+			pages.unmarkKept(nodeid);
+			return {statx: reply.statx, attrTimeoutMs: 0, invalidatesPages: true};
+		},
+		setattr: (caller, nodeid, change) => limitCaching(nodeid, ops.setattr(caller, nodeid, change)),
+		link: (caller, nodeid, parent, name) => limitCaching(nodeid, ops.link(caller, nodeid, parent, name)),
+		lookup(caller, parent, name) {
+			const entry = ops.lookup(caller, parent, name);
+			return isErrno(entry) ? entry : limitCaching(entry.nodeid, entry);
+		},
+	};
+};
