@@ -84,6 +84,12 @@ export const inferMissedEvents = async (
 const WATCHED_INTERVAL_MS = 100;
 /** How often a node that is in use checks for its first watcher. */
 const UNWATCHED_INTERVAL_MS = 1000;
+/**
+ * The checks back off while no other node changes the tree, and a remote record then starts one at once. That relies
+ * on the journals being read every second. So the backoff begins after an idle node's last slow poll, and a watcher is
+ * found before the node counts as idle again.
+ */
+const BACKOFF = {afterScans: times.idleProbeMs / UNWATCHED_INTERVAL_MS, intervalMs: 2 * times.idleProbeMs};
 /** How often /proc is scanned for watchers. A scan is expensive, since it visits every open file on the machine. */
 const SCAN_SCHEDULE = {minPauseMs: 750, computePause: limitDutyCycle(1 / 100, 10_000)};
 /** The scan schedule while pending events may concern a watcher that was added since the last scan. */
@@ -182,6 +188,8 @@ export class InotifyReplay {
 	#scanDurationMs = 0;
 	/** When the filesystem was last used. */
 	#lastUsedMs = -Infinity;
+	/** The number of consecutive scans without a watcher, a remote change or a long pause in the use of the filesystem. */
+	#quietScans = 0;
 	#watchedUntilMs = -Infinity;
 	#process: ReplayProcess | undefined;
 	#startDueMs = -Infinity;
@@ -213,7 +221,9 @@ export class InotifyReplay {
 			await previousExited;
 			const overlay = this.#options.overlay();
 			if (overlay === undefined) return;
+			const hasNews = this.#received.length > 0 || this.#missingSinceMs !== undefined;
 			await this.#tick(overlay);
+			if (hasNews || this.#hasWork) this.#quietScans = 0;
 			this.#sleepIfIdle(overlay);
 		});
 	}
@@ -222,16 +232,25 @@ export class InotifyReplay {
 		return this.isWatched || this.#pending.length + this.#received.length > 0;
 	}
 
+	get #hasWork(): boolean {
+		const hasTimedWork =
+			this.#process !== undefined || this.#unclosed.size > 0 || this.#missingSinceMs !== undefined;
+		return this.#isBusy || hasTimedWork;
+	}
+
+	get #isBackedOff(): boolean {
+		return this.#quietScans >= BACKOFF.afterScans;
+	}
+
 	get #intervalMs(): number {
 		if (this.#isAsleep) return times.fallbackMs;
-		return this.#isBusy ? WATCHED_INTERVAL_MS : UNWATCHED_INTERVAL_MS;
+		if (this.#isBusy) return WATCHED_INTERVAL_MS;
+		return this.#isBackedOff ? BACKOFF.intervalMs : UNWATCHED_INTERVAL_MS;
 	}
 
 	/** Lets the task sleep if it has no work. A watch cannot appear without a request. */
 	#sleepIfIdle(overlay: ReplayOverlay): void {
-		const hasTimedWork =
-			this.#process !== undefined || this.#unclosed.size > 0 || this.#missingSinceMs !== undefined;
-		if (this.#isBusy || hasTimedWork || this.#mayHaveNewWatches) return;
+		if (this.#hasWork || this.#mayHaveNewWatches) return;
 		// Listen before sampling, so that one of the two notices each request.
 		overlay.onNextRequest(this.#wakeSoon);
 		this.#lastUsedMs = this.#clock.now() - overlay.idleForMs;
@@ -242,7 +261,11 @@ export class InotifyReplay {
 	readonly #wakeSoon = (): void => {
 		if (!this.#isAsleep || this.#task === undefined) return;
 		this.#isAsleep = false;
-		const delayMs = UNWATCHED_INTERVAL_MS - (this.#clock.now() % UNWATCHED_INTERVAL_MS);
+		const nowMs = this.#clock.now();
+		if (nowMs - this.#lastUsedMs > BACKOFF.intervalMs) this.#quietScans = 0;
+		const intervalMs = this.#isBackedOff ? BACKOFF.intervalMs : UNWATCHED_INTERVAL_MS;
+		const delayMs = intervalMs - (nowMs % UNWATCHED_INTERVAL_MS);
+		this.#cancelWake();
 		this.#cancelWake = this.#clock.afterCoalesced(delayMs, this.#task.wake);
 	};
 
@@ -261,7 +284,9 @@ export class InotifyReplay {
 		if (this.#task === undefined) return;
 		const sinceMs = this.#clock.now();
 		for (const record of records) this.#received.push({record, sinceMs});
-		if (records.length > 0) this.#wakeSoon();
+		if (records.length === 0) return;
+		if (this.#isBackedOff) this.#task.wake();
+		else this.#wakeSoon();
 	}
 
 	async #queueReceived(): Promise<void> {
@@ -296,15 +321,18 @@ export class InotifyReplay {
 	 * @param sinceMs The start of the gap, in ms since the Unix epoch.
 	 */
 	reportGap(sinceMs: number): void {
-		if (this.isWatched) this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
+		if (!this.isWatched && !this.#isBackedOff) return;
+		this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
+		if (this.#isBackedOff) this.#task?.wake();
 	}
 
 	async #tick(overlay: ReplayOverlay): Promise<void> {
+		// The next steps depend on whether there are watchers, and that may have changed several seconds ago.
+		if (this.#isBackedOff) await this.#scanIfDue(overlay);
 		const isFollowing = this.isWatched && (await this.#options.pollJournals());
 		await this.#queueReceived();
 		const nowMs = this.#clock.now();
-		this.#lastUsedMs = nowMs - overlay.idleForMs;
-		if (this.#isScanDue(nowMs)) await this.#scanWatches(overlay);
+		await this.#scanIfDue(overlay);
 		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
 		if (this.#missingSinceMs !== undefined && (isFollowing || !this.isWatched))
 			await this.#queueMissedEvents(overlay, this.#missingSinceMs);
@@ -329,8 +357,12 @@ export class InotifyReplay {
 		return nowMs >= this.#lastScanMs + this.#scanDurationMs + pauseMs;
 	}
 
-	async #scanWatches(overlay: ReplayOverlay): Promise<void> {
-		this.#lastScanMs = this.#clock.now();
+	async #scanIfDue(overlay: ReplayOverlay): Promise<void> {
+		const startMs = this.#clock.now();
+		this.#lastUsedMs = startMs - overlay.idleForMs;
+		if (!this.#isScanDue(startMs)) return;
+		this.#lastScanMs = startMs;
+		this.#quietScans++;
 		const {device, mountpoint} = overlay;
 		// Events are replayed on this mount only, so watchers of another mount of the same files get none.
 		const mountId = findMount(mountpoint)?.id ?? -1;

@@ -101,6 +101,61 @@ test('sleeps while the mount is unused, and looks for watchers within a second o
 	t.is(await countRuns(1), 1);
 });
 
+test.serial(
+	'looks for watchers rarely while nothing changes, and at once after a remote change or a gap',
+	async t => {
+		const root = mkdtempSync('/dev/shm/hekafs-replay-');
+		t.teardown(() => rmSync(root, {recursive: true}));
+		setSandboxSpawner(() => ({
+			send: () => undefined,
+			ended: new Promise(() => undefined),
+			kill: () => undefined,
+		}));
+		for (const disturb of ['record', 'gap'] as const) {
+			const clock = new FakeClock();
+			const tasks = new TaskRunner(clock, text => t.fail(text));
+			const files = new MemoryJournal();
+			let isListed = false;
+			files.entries = async () => {
+				isListed = true;
+				return Promise.resolve([]);
+			};
+			const replay = new InotifyReplay({
+				tasks,
+				overlay: () => ({
+					mountpoint: root,
+					device: statSync(root).dev,
+					getPath: () => Buffer.from('watched'),
+					getBackingFile: () => ({ino: '', isDirectory: true}),
+					listKnownNames: () => [],
+					onNextRequest: () => undefined,
+					registerReplayProcess: () => () => undefined,
+					idleForMs: 0,
+				}),
+				pollJournals: async () => Promise.resolve(true),
+				files: () => files,
+				log: text => t.fail(text),
+			});
+			replay.start();
+			const [task] = tasks.tasks;
+			const advance = async (ms: number): Promise<void> => {
+				await clock.advance(ms);
+				await pollUntil(() => !task!.report.isRunning, {intervalMs: 1, timeoutMs: 30_000});
+			};
+			for (let i = 0; i < 17; i++) await advance(1000);
+			t.is(task!.report.runs, 5, 'three scans a second apart, then one every 6 s');
+			const watcher = watch(root);
+			if (disturb === 'gap') replay.reportGap(Date.now());
+			else replay.addRemoteRecords([makeJournalRecord(1)]);
+			await advance(0);
+			watcher.close();
+			t.true(replay.isWatched, disturb);
+			t.is(isListed, disturb === 'gap');
+			void replay.stop();
+		}
+	},
+);
+
 test('delivers missed events once despite a transient and a permanent listing error', async t => {
 	// Like FUSE, tmpfs has anonymous devices. The node IDs parsed from its file handles are arbitrary but stable.
 	const root = mkdtempSync('/dev/shm/hekafs-replay-');
