@@ -617,7 +617,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		...(onProblem !== undefined && {onProblem}),
 	});
 	dispatcher?.setNotifier(session.notifier);
-	const pin = VirtualPin.take(mountpoint, session.connection, options.tasks);
+	const pin = VirtualPin.take(mountpoint, options.tasks);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (handover === undefined) await pin;
 	return new MountedOverlay({

@@ -2,8 +2,9 @@
  * Pins the virtual directory's dentry in the kernel's cache with an open descriptor. An uncached lookup needs the
  * root's inode lock, which a hung CREATE or MKDIR may hold (invariant P5).
  */
+import {readlinkSync} from 'node:fs';
 import {join} from 'node:path';
-import {findConnectionNumber} from '../../fuse/device.ts';
+import {procFdPath} from '../../system/posix/blocking.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import * as pooled from '../../system/posix/pooled.ts';
@@ -19,27 +20,22 @@ export class VirtualPin {
 	#fd: number;
 	readonly #mountCheck: Task;
 
-	private constructor(fd: number, mountpoint: string, connection: number, tasks: TaskRunner) {
+	private constructor(fd: number, path: string, tasks: TaskRunner) {
 		this.#fd = fd;
 		// Otherwise the descriptor would keep an unreachable session alive after `umount -l`.
 		this.#mountCheck = tasks.run('detect a lazy unmount', {atLeastEveryMs: MOUNT_CHECK_MS}, () => {
-			if (findConnectionNumber(mountpoint) !== connection) this.release();
+			// In a detached mount, the kernel reports the path from that mount's root (d_path). This sends no request.
+			if (fd < 0 || !readlinkSync(procFdPath(fd)).startsWith(path)) this.release();
 		});
 	}
 
 	/**
 	 * Opens the virtual directory. The session must already be serving requests.
-	 * @param mountpoint Resolved path, as in mountinfo.
-	 * @param connection The session's FUSE connection number.
+	 * @param mountpoint Absolute, without symbolic links.
 	 */
-	static async take(mountpoint: string, connection: number, tasks: TaskRunner): Promise<VirtualPin> {
-		const fd = await pooled.openat(
-			AT_FDCWD,
-			cstring(join(mountpoint, VIRTUAL_DIRECTORY_NAME)),
-			O.PATH | O.CLOEXEC,
-			0,
-		);
-		return new VirtualPin(fd, mountpoint, connection, tasks);
+	static async take(mountpoint: string, tasks: TaskRunner): Promise<VirtualPin> {
+		const path = join(mountpoint, VIRTUAL_DIRECTORY_NAME);
+		return new VirtualPin(await pooled.openat(AT_FDCWD, cstring(path), O.PATH | O.CLOEXEC, 0), path, tasks);
 	}
 
 	/** Call before unmounting, because the descriptor keeps the mount busy. */
