@@ -31,7 +31,7 @@ import {waitFor} from '../support/wait-for.ts';
  * slow machine does more often meanwhile: polling, lease checks and status updates.
  */
 const BUDGETS = {
-	'light reading': {perOperation: 20, perSecond: 35},
+	'light reading': {perOperation: 20, perSecond: 25},
 	'quiet reading': {perOperation: 1, perSecond: 300},
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},

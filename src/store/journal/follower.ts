@@ -25,6 +25,11 @@ const SWEEP_TICKS = 10;
  * cluster.
  */
 const SWEEP_TICKS_PER_JOURNAL = 3;
+/**
+ * The interval is this many times longer while no writer has been announced since the last sweep. Only records that
+ * change no file, such as those of rejected writes, can then be unsignalled.
+ */
+const IDLE_SWEEP_FACTOR = 10;
 
 interface Position {
 	/** Segments not yet read to their end, oldest first. */
@@ -41,6 +46,8 @@ interface FollowerOptions {
 	readonly files: () => JournalFiles | undefined;
 	/** Whether all servers are up and healed, so that polls may rely on any one brick. Default: false. */
 	readonly isHealed?: () => boolean;
+	/** Returns `Leases.idleVersion`. Default: unknown. */
+	readonly getIdleVersion?: (() => string | undefined) | undefined;
 	/** Whether a node's journal is read only once instead of being tailed. True for this node's own journal. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
@@ -67,6 +74,8 @@ export class JournalFollower {
 	readonly #positions = new Map<NodeUuid, Position>();
 	readonly #done = new Set<NodeUuid>();
 	#ticksSinceSweep = 0;
+	/** The result of `getIdleVersion` before the last sweep. */
+	#sweptVersion: string | undefined;
 	/** The times of the journal directory before the last successful tick; see `JournalWriter`. */
 	#times: TimeStamps | null = null;
 	#wasHealed = false;
@@ -91,13 +100,15 @@ export class JournalFollower {
 		const isHealed = this.#options.isHealed?.() === true;
 		const times = await files.readTimes(JOURNAL_DIRECTORY, !isHealed);
 		const sweepTicks = Math.max(SWEEP_TICKS, SWEEP_TICKS_PER_JOURNAL * this.#positions.size);
-		const isSweep = !isFastPoll && ++this.#ticksSinceSweep >= sweepTicks;
+		const version = isHealed ? this.#options.getIdleVersion?.() : undefined;
+		const factor = version !== undefined && version === this.#sweptVersion ? IDLE_SWEEP_FACTOR : 1;
+		const isSweep = !isFastPoll && ++this.#ticksSinceSweep >= factor * sweepTicks;
 		// The ticks before a fault was noticed may have read a stale replica.
 		const mustList = !this.#isCaughtUp || times?.atime !== this.#times?.atime || isHealed !== this.#wasHealed;
 		if (mustList || isSweep) await this.#list(files, {isCached: !mustList});
 		else if (times?.mtime === this.#times?.mtime) return;
 		await this.#readAll(files, {revalidate: !isHealed, isProof: false});
-		if (mustList || isSweep) this.#ticksSinceSweep = 0;
+		if (mustList || isSweep) [this.#ticksSinceSweep, this.#sweptVersion] = [0, version];
 		[this.#times, this.#wasHealed] = [times, isHealed];
 		this.#isCaughtUp = true;
 	}

@@ -40,6 +40,8 @@ export interface JournalOptions {
 	readonly counter: Pick<JournalCounter, 'start' | 'cleanly' | 'reserveAhead' | 'close'>;
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
+	/** Returns `Leases.idleVersion`. Default: unknown. */
+	readonly getIdleVersion?: () => string | undefined;
 	/**
 	 * Called with the records of all nodes, including this one, as they become known.
 	 * @param areNew False for the past records that are replayed after each start.
@@ -103,6 +105,7 @@ export class Journal {
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			isHealed: () => node.ports.gate.isHealed,
+			getIdleVersion: options.getIdleVersion,
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {

@@ -343,6 +343,35 @@ test('follower: reads the journals after a write, and periodically without one',
 	t.deepEqual(read, [1, 2, 3]);
 });
 
+test('follower: looks for unsignalled records rarely until a writer has been announced', async t => {
+	const files = new MemoryJournal();
+	const {writer, push} = createWriter(files);
+	const read: number[] = [];
+	let version: string | undefined = 'first';
+	const follower = new JournalFollower({
+		files: () => files,
+		isHealed: () => true,
+		getIdleVersion: () => version,
+		onlyOnce: () => false,
+		onEntries: (_, entries) => read.push(...countersIn(entries)),
+	});
+	const countTicksUntilRead = async (counter: number): Promise<number> => {
+		push(makeJournalRecord(counter));
+		await writer.flush();
+		let ticks = 0;
+		for (; !read.includes(counter) && ticks < 1000; ticks++) await follower.tick();
+		return ticks;
+	};
+	t.is(await countTicksUntilRead(1), 1);
+	files.touch = async () => Promise.reject(new Error('no quorum'));
+	t.is(await countTicksUntilRead(2), 100);
+	version = 'second';
+	t.is(await countTicksUntilRead(3), 10);
+	version = undefined;
+	t.is(await countTicksUntilRead(4), 10);
+	t.is(await countTicksUntilRead(5), 10);
+});
+
 test('follower: does no more idle reads in a large cluster than in a small one', async t => {
 	const countIdleReads = async (nodes: number): Promise<number> => {
 		const files = new MemoryJournal();
