@@ -7,7 +7,6 @@ import {type SeenRecord} from '../../store/mirror/dirty-queue.ts';
 import {errnoName} from '../../system/posix/errno.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import {type ConnectionsRecord, restoreConnections, saveConnections} from '../locks/brick-connections.ts';
-import {opensForWriting} from '../mutating.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	BLOCK,
@@ -218,9 +217,8 @@ export const restoreTables = (
 	restoreHandles(state, handles);
 	// It is not known which of them have written, so the history records each at its next close(2).
 	for (const {fh} of table.listWriters()) dirtyHandles.mark(fh, 0);
-	// Nor is it known which of them were opened with FOPEN_KEEP_CACHE.
-	for (const {kind, nodeid, fh, flags} of handles)
-		if (kind === 'file' && !opensForWriting(flags)) pages.markKept(nodeid, fh);
+	// Nor is it known where their cached pages have come from.
+	for (const {kind, nodeid} of handles) if (kind === 'file') pages.setSuspect(nodeid, true);
 	restoreStaging(state.staging, staged);
 	restoreConnections(state.connections, connections);
 	dirtyQueue.restoreSeen(seen);

@@ -5,12 +5,14 @@
  * lease and in its present revision. The kernel drops them only when the client's thread next runs, so the evidence is
  * not the reply to OPEN, but a READ with that handle.
  *
- * A later change that preserves the size and the mtime would not make the kernel drop the kept pages. They therefore
- * serve a descriptor only until the attributes expire that the kernel had at the time of the open.
+ * A change that preserves the size and the mtime does not make the kernel drop the pages of an open file. They are
+ * therefore *suspect* if they were kept, or if only the ctime has changed. Suspect pages serve a descriptor only until
+ * the attributes expire that the kernel has.
  */
 import {type AttrReply, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {type Errno, isErrno} from '../../system/posix/errno.ts';
+import {getFileType, S_IFREG} from '../../system/posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type CachedPages} from '../tables/cached-pages.ts';
@@ -20,17 +22,20 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 	const {handles, lease, dirtyQueue} = ctx;
 
 	/** Returns whether a new handle may use the cached pages. */
-	const tryKeep = (nodeid: number, fh: number): boolean => {
+	const tryKeep = (nodeid: number): boolean => {
 		// A writer changes the pages without a READ, even if its write fails.
 		if (handles.countOpen(nodeid) !== 1 || !pages.areCurrent(nodeid, dirtyQueue.revision)) return false;
-		pages.markKept(nodeid, fh);
+		pages.setSuspect(nodeid, true);
 		// After the lease, another thread may have sent the attributes of a later version without seeing the mark.
 		return lease.cacheMs > 0;
 	};
 
-	/** Makes the kernel send a GETATTR before it reads kept pages. */
-	const limitCaching = <T extends AttrReply>(nodeid: number, reply: T | Errno): T | Errno =>
-		isErrno(reply) || !pages.areKept(nodeid) ? reply : {...reply, attrTimeoutMs: 0};
+	/** Makes the kernel send a GETATTR before it reads suspect pages. */
+	const limitCaching = <T extends AttrReply>(nodeid: number, reply: T | Errno): T | Errno => {
+		if (isErrno(reply) || getFileType(reply.statx) !== S_IFREG) return reply;
+		if (pages.noteAttributes(nodeid, reply.statx) && handles.isOpen(nodeid)) pages.setSuspect(nodeid, true);
+		return pages.areSuspect(nodeid) ? {...reply, attrTimeoutMs: 0} : reply;
+	};
 
 	return {
 		...ops,
@@ -38,13 +43,14 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 			const {mirrorReplies} = ctx;
 			const reply = ops.open(caller, nodeid, flags, kill);
 			if (isErrno(reply) || opensForWriting(flags) || ctx.mirrorReplies === mirrorReplies) return reply;
-			if (tryKeep(nodeid, reply.fh)) return {fh: reply.fh, openFlags: reply.openFlags | FOPEN.KEEP_CACHE};
+			if (tryKeep(nodeid)) return {fh: reply.fh, openFlags: reply.openFlags | FOPEN.KEEP_CACHE};
 			pages.noteDrop(nodeid, reply.fh);
 			return reply;
 		},
 		read(caller, nodeid, fh, offset, flags, into) {
 			const {mirrorReplies} = ctx;
 			const {revision} = dirtyQueue;
+			pages.noteRead(nodeid);
 			const count = ops.read(caller, nodeid, fh, offset, flags, into);
 			if (count >= 0 && ctx.mirrorReplies !== mirrorReplies) pages.noteMirrorRead(nodeid, fh, revision);
 			else pages.forget(nodeid);
@@ -52,13 +58,13 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 		},
 		release(caller, nodeid, fh, flockOwner) {
 			if (opensForWriting(handles.peek(fh)?.flags ?? 0)) pages.forget(nodeid);
-			pages.unmarkKept(nodeid, fh);
+			if (pages.areSuspect(nodeid) && handles.countOpen(nodeid) === 1) pages.setSuspect(nodeid, false);
 			ops.release(caller, nodeid, fh, flockOwner);
 		},
 		getattr(caller, nodeid, fh) {
-			const reply = ops.getattr(caller, nodeid, fh);
-			if (fh === undefined || isErrno(reply) || !pages.areKept(nodeid)) return limitCaching(nodeid, reply);
-			pages.unmarkKept(nodeid);
+			const reply = limitCaching(nodeid, ops.getattr(caller, nodeid, fh));
+			if (fh === undefined || isErrno(reply) || !pages.areSuspect(nodeid)) return reply;
+			pages.noteInvalidation(nodeid);
 			return {statx: reply.statx, attrTimeoutMs: 0, invalidatesPages: true};
 		},
 		setattr: (caller, nodeid, change) => limitCaching(nodeid, ops.setattr(caller, nodeid, change)),

@@ -1,10 +1,21 @@
 /** What is known about each inode's pages in the kernel's cache, in shared memory. See stages/keep-pages.ts. */
+import {STATX} from '../../system/posix/statx.ts';
 
 /** 0 if unknown; the negated handle whose open drops the pages; or `encodeRevision` of the mirror that has filled them. */
 const SOURCE = 0;
-/** The handle that was opened with FOPEN_KEEP_CACHE, until it is released or the pages are dropped; otherwise 0. */
-const KEPT_BY = 1;
-const WORDS = 2;
+/** 0, SUSPECT, or DROPPING once a reply has asked the kernel to drop suspect pages. */
+const DOUBT = 1;
+/** Hashes of the attributes in the last reply: of the size and the mtime, and of the ctime. */
+const MTIME = 2;
+const CTIME = 3;
+const WORDS = 4;
+
+const SUSPECT = 1;
+const DROPPING = 2;
+
+/** Hashes the `struct statx_timestamp` at an offset to 32 bits. */
+const hashTime = (statx: Buffer, at: number): number =>
+	(Math.imul(statx.readInt32LE(at), 1_000_000_007) + statx.readInt32LE(at + 8)) | 0;
 
 /** Maps a `DirtyQueue.revision` to a positive 32-bit number. */
 const encodeRevision = (revision: number): number => (revision & 0x3fff_ffff) + 1;
@@ -46,19 +57,34 @@ export class CachedPages {
 		Atomics.store(this.#words, nodeid * WORDS + SOURCE, 0);
 	}
 
-	/** Whether an open handle may read pages from before its open. */
-	areKept(nodeid: number): boolean {
-		return Atomics.load(this.#words, nodeid * WORDS + KEPT_BY) !== 0;
+	/**
+	 * Records the attributes of a reply.
+	 * @returns Whether the file has changed in a way that does not make the kernel drop its pages.
+	 */
+	noteAttributes(nodeid: number, statx: Buffer): boolean {
+		const mtime = hashTime(statx, STATX.mtimeSec) ^ statx.readInt32LE(STATX.size);
+		const ctime = hashTime(statx, STATX.ctimeSec);
+		const hasSameMtime = Atomics.exchange(this.#words, nodeid * WORDS + MTIME, mtime) === mtime;
+		return Atomics.exchange(this.#words, nodeid * WORDS + CTIME, ctime) !== ctime && hasSameMtime;
 	}
 
-	/** Records the handle for `areKept`. */
-	markKept(nodeid: number, fh: number): void {
-		Atomics.store(this.#words, nodeid * WORDS + KEPT_BY, fh);
+	/** Whether an open handle could read outdated pages once the kernel has new attributes. */
+	areSuspect(nodeid: number): boolean {
+		return Atomics.load(this.#words, nodeid * WORDS + DOUBT) !== 0;
 	}
 
-	/** @param fh If given, the mark of another handle stays. */
-	unmarkKept(nodeid: number, fh?: number): void {
-		if (fh === undefined) this.markKept(nodeid, 0);
-		else Atomics.compareExchange(this.#words, nodeid * WORDS + KEPT_BY, fh, 0);
+	/** Sets `areSuspect`. */
+	setSuspect(nodeid: number, areSuspect: boolean): void {
+		Atomics.store(this.#words, nodeid * WORDS + DOUBT, areSuspect ? SUSPECT : 0);
+	}
+
+	/** Records a reply that asks the kernel to drop suspect pages. The kernel ignores it if it has newer attributes. */
+	noteInvalidation(nodeid: number): void {
+		Atomics.compareExchange(this.#words, nodeid * WORDS + DOUBT, SUSPECT, DROPPING);
+	}
+
+	/** Records a READ, which shows that the kernel has followed `noteInvalidation`. */
+	noteRead(nodeid: number): void {
+		Atomics.compareExchange(this.#words, nodeid * WORDS + DOUBT, DROPPING, 0);
 	}
 }

@@ -420,11 +420,13 @@ test('drops kept pages with the next attributes, since a change may preserve the
 	cat();
 	cat();
 	t.true(lookUp().attrTimeoutMs > 0);
-	const {fh} = openFile();
+	const {fh, read} = openFile();
 	t.is(lookUp().attrTimeoutMs, 0);
 	t.like(getattr(), {attrTimeoutMs: 0, invalidatesPages: undefined});
 	t.like(ops.setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o600}), {attrTimeoutMs: 0});
 	t.like(getattr(fh), {attrTimeoutMs: 0, invalidatesPages: true});
+	t.true(getattr(fh).invalidatesPages, 'the kernel may have ignored the first reply');
+	read();
 	t.not(getattr(fh).invalidatesPages, true);
 	t.true(getattr().attrTimeoutMs > 0);
 });
