@@ -337,12 +337,24 @@ export class Controller {
 			if (node.isIdle && !node.switching.isDue) return;
 			node.resume();
 		}
+		const probedAtMs = this.#probedAtMs;
 		await this.#probe();
 		this.#brickWatch.update(node);
 		this.#quorumWatch.recordProbe(node.probe);
 		this.#updateGate();
 		void this.#countHeals();
+		if (this.#probedAtMs === probedAtMs && this.#canAwaitProbe) return;
 		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#reconcile();
+	}
+
+	/**
+	 * Whether reconciling, which inspects processes and files, can wait for the next probe. A brick or client that exits
+	 * causes a probe, since it closes a connection. A dentry cycle shows only in the log, after a lookup.
+	 */
+	get #canAwaitProbe(): boolean {
+		const {current, changing, ports} = this.#options.node;
+		if (this.#decision.health !== 'healthy' || changing || this.#probedAtMs === -Infinity) return false;
+		return ports.overlay.idleForMs() > times.idleProbeMs || current?.hasDentryCycle?.() !== true;
 	}
 
 	/** Probes the current mount, unless the last result is recent enough. */

@@ -1,5 +1,6 @@
 /** Simulation: in a large cluster, idle nodes switch to a new server set one after another (ADR-0077). */
 import test from 'ava';
+import {times} from '../../src/system/times.ts';
 import {type SimulatedDaemon} from '../support/simulated-daemon.ts';
 import {SimulatedRun} from '../support/simulated-run.ts';
 import {EPOCH} from '../support/seeded-cluster.ts';
@@ -44,15 +45,15 @@ test('idle nodes wait behind a closed gate, start no threads, and then switch on
 		t.is(gate.state, 'switching');
 		t.regex(loop.decision.reasons[0]!.text, /this node is idle and switches over within \d+ s/);
 	}
-	const times: number[] = [];
+	const switchedAtMs: number[] = [];
 	for (let remaining = IDLE.length - 1; remaining >= 0; remaining--) {
 		await run.advance(20_000, () => nodesOnOldSet(run).length === remaining);
-		times.push(run.cluster.clock.now());
+		switchedAtMs.push(run.cluster.clock.now());
 	}
 	t.deepEqual(nodesOnOldSet(run), []);
 	t.true(
-		times.every((ms, i) => i === 0 || ms - times[i - 1]! >= 500),
-		times.join(' '),
+		switchedAtMs.every((ms, i) => i === 0 || ms - switchedAtMs[i - 1]! >= 500),
+		switchedAtMs.join(' '),
 	);
 	await run.advance(5000);
 	t.deepEqual(
@@ -167,4 +168,27 @@ test('a deferred node mounts its former set again if the change does not take pl
 	markInUse(used);
 	await run.advance(8000);
 	t.like(used.gate.view(), {state: 'open', epoch: EPOCH});
+});
+
+test('a healthy server inspects its processes only after a probe, and still restarts its brick in one tick', async t => {
+	const run = await startSteadyCluster(3);
+	const {bricks} = run.cluster.daemon(1).node.ports;
+	const isRunning = bricks.isRunning.bind(bricks);
+	let inspections = 0;
+	bricks.isRunning = async (...what) => isRunning(...what).finally(() => inspections++);
+	const probes = 10;
+	await run.advance(probes * times.idleProbeMs);
+	t.true(inspections > 0 && inspections <= probes + 2, `${inspections} inspections`);
+	const before = inspections;
+	await run.advance(times.idleProbeMs, () => inspections > before);
+	const start = bricks.start.bind(bricks);
+	let starts = 0;
+	bricks.start = async (...what) => {
+		starts++;
+		return start(...what);
+	};
+	run.cluster.killBrick(1);
+	await run.advance(times.tickMs + times.busyTickMs);
+	t.is(starts, 1);
+	await run.awaitConvergence();
 });
