@@ -2,10 +2,12 @@
  * A third brick is added, marked as a heal target, and healed by the self-heal daemons until it matches the others.
  */
 import {execFileSync} from 'node:child_process';
+import {randomUUID} from 'node:crypto';
+import {existsSync, writeFileSync} from 'node:fs';
 import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
 import {isMarked, markNewBrick, type MarkOptions} from '../../src/gluster/blame.ts';
-import {countHeals, readShdVolfile, startShd, stopShd} from '../../src/gluster/self-heal.ts';
+import {countHeals, readShdVolfile, requestSweep, startShd, stopShd} from '../../src/gluster/self-heal.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {clientVolfile, shdVolfile} from '../support/gluster/volfiles.ts';
@@ -13,6 +15,8 @@ import {waitFor} from '../support/wait-for.ts';
 
 const CALL_OPTIONS = {timeoutMs: 15_000};
 const FILES = 40;
+/** The daemons sweep only when a brick connects, and on request. */
+const SWEEP_INTERVAL_S = 3600;
 
 /** Lists the type, mode, owner and checksum of every file on a brick, except for `.glusterfs`. */
 const listBrickContent = (directory: string): string =>
@@ -78,7 +82,7 @@ nativeTest(
 			t.true(before.bricks.every(brick => brick.connected));
 			for (const n of [1, 2, 3])
 				await startShd({
-					volfile: shdVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
+					volfile: shdVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID, SWEEP_INTERVAL_S),
 					runDirectory: lab.runDirectory(n),
 					logFile: lab.log(`shd${n}`),
 				});
@@ -86,6 +90,7 @@ nativeTest(
 			await waitFor(
 				async () => {
 					const {pending, splitBrain} = await counts();
+					for (const n of [1, 2, 3]) await requestSweep(lab.runDirectory(n));
 					t.is(splitBrain, 0);
 					return (
 						pending === 0 &&
@@ -97,9 +102,17 @@ nativeTest(
 		}
 		t.is(listBrickContent(lab.brick(2).directory), listBrickContent(lab.brick(1).directory));
 		t.true(listBrickContent(lab.brick(3).directory).includes(`d/f${FILES - 1} f 600 0:0`));
+		// The sweep that is still running may remove the first entry.
+		for (const gfid of [randomUUID(), randomUUID()]) {
+			const entry = `${lab.brick(1).directory}/.glusterfs/indices/xattrop/${gfid}`;
+			writeFileSync(entry, '');
+			await requestSweep(lab.runDirectory(1));
+			await waitFor(() => !existsSync(entry), {what: 'a sweep has removed the entry of a missing file'});
+		}
 		await mount.unmount();
 		for (const n of [1, 2, 3]) {
 			t.true(await stopShd(lab.runDirectory(n)));
+			await t.notThrowsAsync(requestSweep(lab.runDirectory(n)));
 			t.true(await lab.stop(n));
 		}
 		t.deepEqual(await lab.leftovers(), []);

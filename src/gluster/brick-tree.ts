@@ -166,7 +166,8 @@ export const readHandles = async function* (brick: string): AsyncGenerator<Index
 };
 
 /** `xattrop` lists files for which this brick may blame others; `dirty` lists files with an unfinished transaction. */
-export type IndexName = 'xattrop' | 'dirty';
+export const INDEX_NAMES = ['xattrop', 'dirty'] as const;
+export type IndexName = (typeof INDEX_NAMES)[number];
 
 /**
  * Yields the existing files in an index.
@@ -193,7 +194,7 @@ export const readIndex = async function* (
  * @throws The system error if the brick has no index.
  */
 export const isIndexEmpty = async (directory: string): Promise<boolean> => {
-	for (const name of ['xattrop', 'dirty'] satisfies IndexName[])
+	for (const name of INDEX_NAMES)
 		if ((await readdir(join(directory, INDICES_DIRECTORY, name))).some(entry => GFID.test(entry)))
 			return false;
 	return true;

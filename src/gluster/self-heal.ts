@@ -1,12 +1,14 @@
 /** Runs GlusterFS' self-heal daemon on a config server, and counts and lists pending heals with glfsheal. */
-import {access, rm} from 'node:fs/promises';
-import {join} from 'node:path';
+import {access, mkdir, rm} from 'node:fs/promises';
+import {dirname, join} from 'node:path';
 import {HekafsError} from '../system/errors.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {programMissingError, run} from '../system/subprocess/command.ts';
+import {times} from '../system/times.ts';
 import {assumeBytePath, type BytePath, joinPath} from '../system/util/byte-path.ts';
 import {
 	logRemedy,
+	mapNoSpace,
 	getPidFile,
 	getVolfilePath,
 	findDaemonWithVolfile,
@@ -16,6 +18,7 @@ import {
 	writePrivateFile,
 } from './daemon.ts';
 import {findPathsOfGfids} from './gfid-path.ts';
+import {sendHealRequest} from './heal-request.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
 interface ShdOptions {
@@ -30,6 +33,9 @@ const SHD_NAME = 'shd';
 /** The translators recognise a self-heal daemon by this client pid (GF_CLIENT_PID_SELF_HEALD). */
 const SHD_CLIENT_PID = -6;
 
+/** The daemon accepts commands from anyone who can connect, so its socket is in a private directory. */
+const getSocketPath = (runDirectory: string): string => join(runDirectory, SHD_NAME, 'rpc.sock');
+
 /**
  * Ensures that the self-heal daemon runs with exactly this volfile.
  * @throws HekafsError HEKAFS_PROGRAM_FAILED, HEKAFS_PROGRAM_MISSING, HEKAFS_NO_SPACE or HEKAFS_TIMEOUT.
@@ -39,12 +45,17 @@ export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 	const running = await findDaemonWithVolfile(files, o.volfile);
 	if (running !== undefined) return running;
 	await stopDaemon(files);
+	const socketPath = getSocketPath(o.runDirectory);
+	await mkdir(dirname(socketPath), {recursive: true, mode: 0o700}).catch((error: unknown) => {
+		throw mapNoSpace(socketPath, error);
+	});
+	await rm(socketPath, {force: true});
 	const start = await startDaemon({
 		...files,
 		program: 'glusterfs',
 		volfile: o.volfile,
 		logFile: o.logFile,
-		args: ['--process-name', 'glustershd', `--client-pid=${SHD_CLIENT_PID}`],
+		args: ['--process-name', 'glustershd', `--client-pid=${SHD_CLIENT_PID}`, '--socket-file', socketPath],
 		timeoutMs: o.timeoutMs,
 	});
 	if (start.kind === 'started') return start.process;
@@ -67,6 +78,14 @@ export const readShdVolfile = async (runDirectory: string): Promise<string | und
  */
 export const stopShd = async (runDirectory: string, options?: StopOptions): Promise<boolean> =>
 	stopDaemon({runDirectory, name: SHD_NAME}, options);
+
+/**
+ * Has the self-heal daemon sweep its brick's indices, if one is running. A daemon that version 0.4.0 has started has no
+ * socket, and sweeps every 5 s by itself.
+ * @throws As `sendHealRequest`.
+ */
+export const requestSweep = async (runDirectory: string): Promise<void> =>
+	sendHealRequest(getSocketPath(runDirectory), times.probeTimeoutMs);
 
 interface BrickHeals {
 	/** `<remote-host>:<remote-subvolume>`; the bricks are in the volfile's order. */

@@ -18,7 +18,7 @@ export const CLIENT_PREFIX = 'cfs-';
 /** Returns the name that a server set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
 export const exportName = (set: ServerSet): string => `conf-${computeSetId(set)}`;
 /** The replicate translator; its state is in `.meta/graphs/active/afr/private`. */
-const REPLICATE_NAME = 'afr';
+export const REPLICATE_NAME = 'afr';
 
 /** One translator of a graph. Options keep their order. */
 interface Translator {
@@ -210,8 +210,8 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 
 /** A call that a connected server doesn't answer fails after this time. */
 const FRAME_TIMEOUT_S = 60;
-/** How often the self-heal daemon scans its index; GlusterFS rejects less than 5. */
-const HEAL_INTERVAL_S = 5;
+/** How often the self-heal daemon sweeps by itself, as while hekafsd is down. It also does when a brick connects. */
+const HEAL_INTERVAL_S = (2 * times.fallbackMs) / 1000;
 const HEAL_THREADS = 4;
 
 /** Options for all client volfiles: the mount, the self-heal daemon, glfsheal and single-brick mounts. */

@@ -4,6 +4,7 @@ import path from 'node:path';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {isLinkFaulty} from '../discovery/measure-link.ts';
 import {ANONYMOUS_INODE_PREFIX} from '../gluster/brick-tree.ts';
+import {requestSweep} from '../gluster/self-heal.ts';
 import {type ControlPlane} from '../heal/assemble.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type PeerSender} from '../membership/keys/tls-client.ts';
@@ -20,6 +21,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {type Task} from '../system/util/tasks.ts';
 import {Activity} from './activity.ts';
 import {AnonymousLinkRenamer} from './brick-health/anonymous-links.ts';
+import {HealIndexMonitor} from './brick-health/heal-index-monitor.ts';
 import {LocalDisks} from './brick-health/local-disks.ts';
 import {BrickWithdrawal} from './brick-health/withdrawal.ts';
 import {Purger, type PurgerOptions} from './purge/purge.ts';
@@ -40,6 +42,7 @@ export interface RepairDependencies extends ControlPlane {
 		ScrubberOptions['settings'] & {
 			readonly peerPort: number;
 			readonly brickDir: string;
+			readonly run: string;
 			readonly backend: {readonly kind: 'gluster' | 'local'};
 		};
 	readonly node: ControllerState;
@@ -109,6 +112,11 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 	};
 	const activity = new Activity(node);
 	node.gateChanged.subscribe(activity.record);
+	const healIndex = new HealIndexMonitor({
+		activity,
+		getDirectory: () => node.state?.brick?.directory,
+		requestSweep: async () => requestSweep(settings.run),
+	});
 	const {disks, withdrawal} = createDiskMonitors(dependencies, activity);
 	const formerNames = new FormerNameRemover({
 		journal,
@@ -160,15 +168,16 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		}),
 		/** Starts the monitors and the automatic repairs. */
 		start(): void {
-			cleaner = new DirtyFlagCleaner(node, gluster.dirtyFlags).start();
+			cleaner = new DirtyFlagCleaner(node, gluster.dirtyFlags).start(healIndex);
 			others = [
+				healIndex.start(node.tasks),
 				scrubber.start(),
 				revertedFiles.start(activity),
-				repairs.start(activity),
+				repairs.start(activity, healIndex),
 				...anonymousLinks.start(node.tasks, activity),
 				new FullDiskGuard(node).start(activity),
 				...disks.start(),
-				rollbackDetector.start(activity),
+				rollbackDetector.start(activity, healIndex),
 			];
 		},
 		/** Stops all tasks. Waits only for changes of the bricks, since a stalled disk would block a monitor. */

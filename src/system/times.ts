@@ -32,6 +32,8 @@ export const times = {
 	probeTimeoutMs,
 	/** How often a job that events wake runs without one. */
 	fallbackMs: 30_000,
+	/** How often the self-heal daemon sweeps its brick's indices, unless they are known to be empty. */
+	sweepMs: 5000,
 	/** The interval between ticks while a node is not healthy. */
 	busyTickMs: tickMs / 2,
 	/** The interval between the probes of a healthy node, and between its ticks if it has no users. */

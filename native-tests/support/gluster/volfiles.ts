@@ -137,15 +137,20 @@ export const lockHolderVolfile = (
 	].join('');
 };
 
-/** Volfile of the self-heal daemon. */
-export const shdVolfile = (bricks: readonly TestBrick[], exported: string, volumeId: string): string =>
+/** Volfile of a self-heal daemon that sweeps every `intervalS` seconds. */
+export const shdVolfile = (
+	bricks: readonly TestBrick[],
+	exported: string,
+	volumeId: string,
+	intervalS = 5,
+): string =>
 	[
 		...bricks.map(brick => client(brick, exported)),
 		replicate(bricks, volumeId, [
 			'iam-self-heal-daemon yes',
 			'self-heal-daemon on',
 			'background-self-heal-count 0',
-			'heal-timeout 5',
+			`heal-timeout ${intervalS}`,
 			'shd-max-threads 4',
 		]),
 		volume('top', 'debug/io-stats', [], ['afr']),

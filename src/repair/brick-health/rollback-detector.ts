@@ -29,6 +29,7 @@ import {hasServer} from '../../membership/server-set.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
 import {type Activity} from '../activity.ts';
+import {type HealIndexMonitor} from './heal-index-monitor.ts';
 
 /** A rollback by less than this interval may go unnoticed. */
 const INTERVAL_MS = scalePolicyDelay(10_000);
@@ -68,10 +69,10 @@ export class RollbackDetector {
 	}
 
 	/** Starts advancing the stamp, and rebuilding the brick if that is needed. */
-	start(activity: Activity): Task {
+	start(activity: Activity, healIndex: HealIndexMonitor): Task {
 		return this.#options.node.tasks.run(
 			'update the rollback stamp or rebuild the brick',
-			{atLeastEveryMs: () => activity.scaleInterval(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 20, 60_000)},
+			{...healIndex.schedule(() => activity.scaleInterval(INTERVAL_MS)), pauseMs: limitDutyCycle(1 / 20, 60_000)},
 			async () => {
 				await this.#advanceStamp();
 				await this.#rebuild();

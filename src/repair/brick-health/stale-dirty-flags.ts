@@ -8,6 +8,7 @@ import {type ControllerState} from '../../heal/controller-state.ts';
 import {type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {QUIET_INTERVAL_MS} from '../activity.ts';
+import {type HealIndexMonitor} from './heal-index-monitor.ts';
 
 /** The interval while the node is not healthy. Each check reads one directory of the brick. */
 const INTERVAL_MS = 1000;
@@ -30,15 +31,16 @@ export class DirtyFlagCleaner {
 	}
 
 	/** Starts the checks. A healthy node checks less often, since flags must be `STALE_WITH_ALL_UP_MS` old anyway. */
-	start(): Task {
+	start(healIndex: HealIndexMonitor): Task {
 		const node = this.#node;
 		const getIntervalMs = (): number => {
 			const {state, degraded} = node.ports.gate.view();
 			return (state === 'open' && !degraded) || node.state?.brick == null ? QUIET_INTERVAL_MS : INTERVAL_MS;
 		};
+		const {on, atLeastEveryMs} = healIndex.schedule(getIntervalMs);
 		return node.tasks.run(
 			'clean up after interrupted changes',
-			{on: [node.gateChanged], atLeastEveryMs: getIntervalMs, pauseMs: limitDutyCycle(1 / 10, 10_000)},
+			{on: [...on, node.gateChanged], atLeastEveryMs, pauseMs: limitDutyCycle(1 / 10, 10_000)},
 			async () => this.#tick(),
 		);
 	}

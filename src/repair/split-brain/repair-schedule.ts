@@ -17,6 +17,7 @@ import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {sleep} from '../../system/util/wait.ts';
 import {type Activity} from '../activity.ts';
+import {type HealIndexMonitor} from '../brick-health/heal-index-monitor.ts';
 import {Quarantine, QuarantineStaging} from '../quarantine/quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {
@@ -127,13 +128,13 @@ export class RepairSchedule {
 		path.join(this.#options.mountpoint, escapePath(pathToBytes(file)));
 
 	/** Starts watching for symptoms. A conflict that a lookup has found does not make the node unhealthy by itself. */
-	start(activity: Activity): Task {
+	start(activity: Activity, healIndex: Pick<HealIndexMonitor, 'isEmpty'>): Task {
 		return this.#options.node.tasks.run(
 			REPAIR_TASK,
 			{...activity.schedule(INTERVAL_MS), pauseMs: limitDutyCycle(1 / 3, 10_000)},
 			async () => {
 				if (this.#isSuspected()) activity.record();
-				await this.#tick();
+				await this.#tick(healIndex.isEmpty);
 			},
 		);
 	}
@@ -250,7 +251,7 @@ export class RepairSchedule {
 		);
 	}
 
-	async #tick(): Promise<void> {
+	async #tick(isIndexEmpty: boolean): Promise<void> {
 		await this.#options.quarantine.tick().catch(() => undefined);
 		await this.#restartIfMistyped().catch(() => undefined);
 		const set = this.#getRepairableSet();
@@ -263,7 +264,7 @@ export class RepairSchedule {
 			this.#sinceMs = undefined;
 			this.#pausedUntilMs = 0;
 			this.#repair.clearConflicts();
-			if (set !== undefined) await this.#checkIndex(set);
+			if (set !== undefined && !isIndexEmpty) await this.#checkIndex(set);
 			return;
 		}
 		const nowMs = this.#options.node.ports.now();
