@@ -37,7 +37,12 @@ const encodeDictionary = (values: Readonly<Record<string, string>>): Buffer =>
 	]);
 
 const encodeRequest = (): Buffer => {
-	const input = {count: '1', 'xl-0': REPLICATE_NAME, [REPLICATE_NAME]: '0', 'xl-op': `${GF_SHD_OP_HEAL_INDEX}`};
+	const input = {
+		count: '1',
+		'xl-0': REPLICATE_NAME,
+		[REPLICATE_NAME]: '0',
+		'xl-op': `${GF_SHD_OP_HEAL_INDEX}`,
+	};
 	const call = Buffer.concat([
 		// Transaction ID and type, the procedure, and empty credentials and verifier.
 		encodeWords(1, 0, RPC_VERSION, GD_BRICK_PROGRAM, GD_BRICK_VERSION, GLUSTERD_BRICK_XLATOR_OP, 0, 0, 0, 0),

@@ -72,7 +72,10 @@ export class RollbackDetector {
 	start(activity: Activity, healIndex: HealIndexMonitor): Task {
 		return this.#options.node.tasks.run(
 			'update the rollback stamp or rebuild the brick',
-			{...healIndex.schedule(() => activity.scaleInterval(INTERVAL_MS)), pauseMs: limitDutyCycle(1 / 20, 60_000)},
+			{
+				...healIndex.schedule(() => activity.scaleInterval(INTERVAL_MS)),
+				pauseMs: limitDutyCycle(1 / 20, 60_000),
+			},
 			async () => {
 				await this.#advanceStamp();
 				await this.#rebuild();

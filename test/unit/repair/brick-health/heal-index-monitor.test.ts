@@ -24,7 +24,10 @@ const startMonitor = (t: ExecutionContext) => {
 	const monitor = new HealIndexMonitor({
 		activity,
 		getDirectory: () => brick,
-		requestSweep: async () => Promise.resolve(void sweeps++),
+		async requestSweep() {
+			sweeps++;
+			return Promise.resolve();
+		},
 	});
 	const logged: string[] = [];
 	const task = monitor.start(new TaskRunner(clock, text => logged.push(text)));
