@@ -45,7 +45,7 @@ const BUDGETS = {
  * What an idle server may do per second. A slow machine does less. `wakeUps` counts each time that the main thread has
  * slept, also for a call in the thread pool, and so includes timers that belong to no task.
  */
-const IDLE_BUDGET = {taskRuns: 9, wakeUps: 50};
+const IDLE_BUDGET = {taskRuns: 8, wakeUps: 40};
 /** A node is idle after 11 s without a request, and notices that within a second. */
 const IDLE_AFTER_MS = 12_000;
 const IDLE_RUN_MS = 6000;
