@@ -223,8 +223,14 @@ nativeTest(NEEDS, 'a descriptor opened from the mirror follows its file and supp
 	}
 	await a2.run('overwrite', 'log', 'LOG');
 	t.is(await a1.run('pread', 'log', 0), 'LOGone\ntwo\n');
-	await hosts[1].shell(`cd ${ROOT}/open; touch -r log /run/times; printf Log 1<>log; touch -r /run/times log`);
-	t.is(await a1.run('pread', 'log', 0), 'Logone\ntwo\n', 'after a change that preserves the size and the mtime');
+	await hosts[1].shell(
+		`cd ${ROOT}/open; touch -r log /run/times; printf Log 1<>log; touch -r /run/times log`,
+	);
+	t.is(
+		await a1.run('pread', 'log', 0),
+		'Logone\ntwo\n',
+		'after a change that preserves the size and the mtime',
+	);
 
 	// Nothing was read through these descriptors yet, so the page cache cannot supply the content.
 	await a2.run('rename', 'new', 'replaced');

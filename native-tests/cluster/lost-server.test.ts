@@ -125,7 +125,10 @@ nativeTest(NEEDS, 'a hung server sends no reads to the mirror, unless the quorum
 
 	// By itself, a new client would wait for the hung brick for longer than a read does.
 	h1.kill(h1.processes('--process-name fuse')[0]!.pid);
-	t.is(await h1.shell(`cat ${ROOT}/hung; grep -c ^reading-mirror ${SENTINELS}/reason || true`), 'before\n0\n');
+	t.is(
+		await h1.shell(`cat ${ROOT}/hung; grep -c ^reading-mirror ${SENTINELS}/reason || true`),
+		'before\n0\n',
+	);
 	await waitForSentinel(h1, 'writable', true);
 
 	using _second = hang(h2);

@@ -197,6 +197,10 @@ nativeTest(
 			t.is(copy.read('stat/f'), 'kept\n');
 			t.is(scan.unreadable.size, 1);
 		};
-		await withOverlay(t, use, {backing: mount.directory, writeWaitMs: WRITE_WAIT_MS, deadlines: {writesMs: LONG_MS}});
+		await withOverlay(t, use, {
+			backing: mount.directory,
+			writeWaitMs: WRITE_WAIT_MS,
+			deadlines: {writesMs: LONG_MS},
+		});
 	},
 );

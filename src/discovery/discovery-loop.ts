@@ -308,12 +308,16 @@ export class DiscoveryLoop {
 					reasons.filter(({code}) => code === 'brick-down').map(reason => [node.uuid, reason] as const),
 				),
 			),
-			failingDisks: new Map(this.#options.servers().flatMap(server => {
-				const reasons = reports.find(({node}) => node.uuid === server.uuid)?.reasons ?? [];
-				const disk = reasons.find(({code}) => code === 'disk-failing' || code === 'quota-exceeded');
-				const isDown = reasons.some(({code}) => code === 'brick-down');
-				return disk === undefined || isDown ? [] : [[server.uuid, reasonFor.serverDiskFailing(server, disk)]];
-			})),
+			failingDisks: new Map(
+				this.#options.servers().flatMap(server => {
+					const reasons = reports.find(({node}) => node.uuid === server.uuid)?.reasons ?? [];
+					const disk = reasons.find(({code}) => code === 'disk-failing' || code === 'quota-exceeded');
+					const isDown = reasons.some(({code}) => code === 'brick-down');
+					return disk === undefined || isDown
+						? []
+						: [[server.uuid, reasonFor.serverDiskFailing(server, disk)]];
+				}),
+			),
 		};
 	}
 

@@ -3,7 +3,12 @@
  * (ADR-0070).
  */
 import {cstring} from '../system/posix/libc.ts';
-import {hasReceivedNothing, listTcpSockets, listSocketDescriptors, shutDownSocket} from '../system/posix/tcp-sockets.ts';
+import {
+	hasReceivedNothing,
+	listTcpSockets,
+	listSocketDescriptors,
+	shutDownSocket,
+} from '../system/posix/tcp-sockets.ts';
 import {getxattr} from '../system/posix/xattr.ts';
 
 /** The kernel reports a socket's protocol in this attribute (`sockfs_xattr_get` in net/socket.c). */

@@ -118,9 +118,9 @@ export const describeListener = (port: number): string =>
 
 const SHUT_RDWR = 2;
 const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int fd, int how)');
-const sysGetsockopt = bind<(fd: number, level: number, name: number, value: Buffer, length: Uint32Array) => number>(
-	'int getsockopt(int fd, int level, int name, void *value, uint32_t *length)',
-);
+const sysGetsockopt = bind<
+	(fd: number, level: number, name: number, value: Buffer, length: Uint32Array) => number
+>('int getsockopt(int fd, int level, int name, void *value, uint32_t *length)');
 const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
 	'long syscall(long number, long first, long second, long third)',
 );

@@ -61,7 +61,14 @@ test('waits for a failing mount that may still have a quorum', t => {
 	t.is(chooseReadSource(afterHungServer), 'mount');
 	t.is(chooseReadSource({...afterHungServer, switching: true}), 'mount');
 	t.is(chooseReadSource({...afterHungServer, mountFailed: true}), 'mirror');
-	t.is(chooseReadSource({...afterHungServer, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}), 'mirror');
+	t.is(
+		chooseReadSource({
+			...afterHungServer,
+			ownServer: uuidOf(1),
+			probe: {...failed, reachable: new Set([uuidOf(2)])},
+		}),
+		'mirror',
+	);
 	t.is(chooseReadSource({...input, unresponsiveForMs: times.unresponsiveGraceMs, probe: failed}), 'mirror');
 });
 
