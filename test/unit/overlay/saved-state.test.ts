@@ -111,9 +111,9 @@ test('restores handles with their numbers, descriptors, locks and texts', t => {
 	t.is(after.pin(next)?.nodeid, 71);
 });
 
-test('assumes that the kernel has kept the pages of a file that is open for reading', t => {
+test('assumes that the kernel may have outdated pages of an open file', t => {
 	const before = setUp();
 	before.tables.handles.open({kind: 'file', nodeid: 70, fd: -1, generation: 3, flags: 0});
 	const {pages} = handOver(before).tables;
-	t.deepEqual([pages.areKept(70), pages.areKept(71)], [true, false]);
+	t.deepEqual([pages.areSuspect(70), pages.areSuspect(71)], [true, false]);
 });
