@@ -200,7 +200,7 @@ nativeTest(
 		await withOverlay(t, use, {
 			backing: mount.directory,
 			writeWaitMs: WRITE_WAIT_MS,
-			deadlines: {writesMs: LONG_MS},
+			deadlines: {readsMs: LONG_MS, writesMs: LONG_MS},
 		});
 	},
 );
