@@ -21,7 +21,7 @@ test('slows background work on an unused node, except work that a server does fo
 	t.is(intervalOn(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
-test('checks the brick every tick and probes the mount every third on a healthy config server', async t => {
+test('probes the mount and checks the brick in every third tick on a healthy config server', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
 	await run.awaitConvergence();
 	await run.advance(60_000);
@@ -38,10 +38,11 @@ test('checks the brick every tick and probes the mount every third on a healthy 
 	});
 	await run.advance(60_000);
 	t.deepEqual(
-		counts.map(({brick, mount}) => Math.round(brick / mount)),
-		[3, 3],
+		counts
+			.flatMap(({brick, mount}) => [brick, mount])
+			.map(count => Math.round(60_000 / times.tickMs / count)),
+		[3, 3, 3, 3],
 	);
-	t.true(Math.abs(counts[0]!.brick - counts[1]!.brick) <= 1);
 	const {node} = run.cluster.daemon(2);
 	t.is(node.clusterSize, 2);
 	node.ports.gate.set({...node.ports.gate.view(), degraded: true});
