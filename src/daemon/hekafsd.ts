@@ -11,15 +11,14 @@ if (process.env['HEKAFS_LEFT'] !== undefined) void waitForStopSignal();
 /**
  * Each thread has its own heap, and V8 favours speed over memory. With eight threads the daemon used 330 MiB after a
  * minute of stress; with the first two flags it used 190 MiB and was no slower. The flags affect only later
- * allocations (ADR-0086). In heaps this small, parallel scavenging costs more time than it saves. Sparkplug and
- * Maglev would in time compile every periodic job, for about 14 MiB; hot functions are still compiled by TurboFan.
+ * allocations (ADR-0086). In heaps this small, parallel scavenging costs more time than it saves. Sparkplug would in
+ * time compile every periodic job, for about 10 MiB. Maglev stays on, since warm reads take half as long again without it.
  */
 const FLAGS = [
 	'--optimize-for-size',
 	'--semi-space-growth-factor=1',
 	'--no-parallel-scavenge',
 	'--no-sparkplug',
-	'--no-maglev',
 ];
 
 const keepHeapsSmall = (): void => {
