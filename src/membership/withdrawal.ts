@@ -17,6 +17,8 @@ export interface WithdrawalRequest {
 	readonly kind: 'consent' | 'flapping' | 'poll';
 	/** The sender's server set. */
 	readonly set: SetId;
+	/** For `flapping`: how long ago the first of the dropouts was, in ms. 0.4.0 omits it. */
+	readonly ageMs?: number | undefined;
 	/** Tests the link. The reply repeats it. */
 	readonly padding?: string | undefined;
 }
@@ -34,6 +36,7 @@ const paddingSchema = z.literal(LINK_TEST_PADDING).optional();
 export const withdrawalRequestSchema: z.ZodType<WithdrawalRequest> = z.object({
 	kind: z.enum(['consent', 'flapping', 'poll']),
 	set: setIdSchema,
+	ageMs: z.number().optional(),
 	padding: paddingSchema,
 });
 

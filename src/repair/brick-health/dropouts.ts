@@ -36,11 +36,10 @@ export class DropoutCounter {
 		return nowMs - (this.#dropouts.get(server)?.at(-1) ?? -Infinity) < FLAPPING_WINDOW_MS;
 	}
 
-	/** Lists the servers that are flapping. */
-	listFlapping(nowMs: number): readonly NodeUuid[] {
-		return [...this.#dropouts]
-			.filter(([, times]) => times.length === FLAPPING_DROPOUTS && nowMs - times[0]! < FLAPPING_WINDOW_MS)
-			.map(([server]) => server);
+	/** Returns how long ago the first of a server's latest dropouts was; undefined unless the server is flapping. */
+	getFlappingAgeMs(server: NodeUuid, nowMs: number): number | undefined {
+		const ageMs = nowMs - (this.#dropouts.get(server)?.at(-FLAPPING_DROPOUTS) ?? -Infinity);
+		return ageMs < FLAPPING_WINDOW_MS ? ageMs : undefined;
 	}
 
 	/** Forgets a server's dropouts, once it has withdrawn because of them. */

@@ -72,6 +72,7 @@ export class BrickWithdrawal {
 	readonly #inFlight = new Set<string>();
 	/** When the link to each server was measured as sound, since the servers were last healthy. */
 	readonly #soundAtMs = new Map<NodeUuid, number>();
+	readonly #startedAtMs: number;
 	#measuredAtMs = -Infinity;
 	#isLinkBad = false;
 	#causeSeenAtMs = 0;
@@ -80,6 +81,7 @@ export class BrickWithdrawal {
 
 	constructor(options: BrickWithdrawalOptions) {
 		this.#options = options;
+		this.#startedAtMs = options.node.ports.now();
 	}
 
 	/** Counts dropouts. Call after each probe of the mount. */
@@ -93,12 +95,16 @@ export class BrickWithdrawal {
 		from,
 		kind,
 		set: setId,
+		ageMs = 0,
 		padding,
 	}: WithdrawalRequest & {readonly from: NodeUuid}): Promise<WithdrawalReply> {
 		const {node, disk} = this.#options;
 		const set = this.#getSet();
 		const isPeer = set !== undefined && computeSetId(set) === setId && hasServer(set, from);
-		if (isPeer && kind === 'flapping') this.#complaints.set(from, node.ports.now());
+		const nowMs = node.ports.now();
+		// Dropouts from before this daemon started include its own restarts, which are no fault of the link.
+		if (isPeer && kind === 'flapping' && nowMs - ageMs >= this.#startedAtMs)
+			this.#complaints.set(from, nowMs);
 		if (isPeer && kind === 'poll') this.#dropouts.forget(from);
 		const isDiskSound = isPeer && kind === 'consent' && (await disk()?.isResponsive()) === true;
 		const {probe} = node;
@@ -116,13 +122,13 @@ export class BrickWithdrawal {
 		const set = this.#getSet();
 		if (this.#isWithdrawn && !node.brick.isHeld('withdrawn')) this.#clear();
 		if (set === undefined) return;
-		const flapping = this.#dropouts.listFlapping(node.ports.now());
 		await Promise.all([
 			this.#isWithdrawn ? this.#considerReturn(set) : this.#considerWithdrawal(set),
 			this.#measureLinks(set),
-			...this.#listOthers(set)
-				.filter(server => flapping.includes(server))
-				.map(async server => this.#request(set, server, {kind: 'flapping'})),
+			...this.#listOthers(set).map(async server => {
+				const ageMs = this.#dropouts.getFlappingAgeMs(server, node.ports.now());
+				if (ageMs !== undefined) await this.#request(set, server, {kind: 'flapping', ageMs});
+			}),
 		]);
 	}
 

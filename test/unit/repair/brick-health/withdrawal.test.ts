@@ -89,7 +89,7 @@ class Server {
 class Servers {
 	readonly clock = new FakeClock();
 	readonly set: ServerSet;
-	readonly all: readonly Server[];
+	readonly all: Server[];
 	latencyMs = (): number => 1;
 	areHealthy = true;
 
@@ -198,6 +198,16 @@ test('a server withdraws only if a quorum has seen it drop out repeatedly and re
 	servers.dropOut([2], 1);
 	t.deepEqual(await servers.run(3 * TICK_MS), [], 'the earlier dropouts are too old');
 	servers.dropOut([2]);
+	t.deepEqual(await servers.run(3 * TICK_MS), [3]);
+});
+
+test('the restarts of a server do not count as flapping', async t => {
+	const servers = new Servers(3);
+	servers.dropOut([1, 2]);
+	await servers.clock.advance(TICK_MS);
+	servers.all[2] = new Server(3, servers);
+	t.deepEqual(await servers.run(3 * TICK_MS), []);
+	servers.dropOut([1, 2]);
 	t.deepEqual(await servers.run(3 * TICK_MS), [3]);
 });
 
