@@ -86,8 +86,6 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 	};
 	await waitUntilHealed();
 	await h3.powerOff();
-	// During a slow failover, a node reads from its mirror, which may lack another node's latest files.
-	for (const host of [h1, h2, h4]) await waitForSentinel(host, 'degraded', true);
 	await h1.shell(`cd ${ROOT}/d && rm -r removed sub`);
 	await h2.shell(`cd ${ROOT}/d && rm kept && echo new > kept`);
 	await h1.shell(`cd ${ROOT}/d && echo 1 >f.new && mv f.new f && echo 1 >g.new && mv g.new g`);

@@ -3,7 +3,7 @@ import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster/clust
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS, HEAL_WAIT} from '../support/size.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -31,7 +31,8 @@ const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number>
 };
 
 nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', async t => {
-	await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
+	const count = bySize({small: 2, full: 3});
+	await using cluster = await Cluster.startServing(count, count, {env: HEAL_WAIT});
 	const {hosts} = cluster.lab;
 	const [h1, h2] = hosts as [Host, Host];
 	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && for i in $(seq 6); do echo old > $i; done`);

@@ -387,7 +387,7 @@ export class Controller {
 				node.scaleProbeInterval(MARKER_CACHE_MS),
 				isRoutine ? ROUTINE_MARKER_CACHE_MS : 0,
 			);
-			const probe = await probeMount(mount, maxAgeMs, isRoutine);
+			const probe = await probeMount(mount, maxAgeMs, isRoutine, node.probe?.kind === 'silent');
 			debug('generation %d: %s', mount.generation, probe.kind);
 			// Discard the result if another generation came into use meanwhile (invariant I6).
 			if (node.current === mount) {
@@ -576,8 +576,10 @@ export class Controller {
 		const own = localServerUuid(node);
 		if (trialProbe?.kind === 'failed') return mayHaveQuorum(trialProbe, own);
 		// A new mount is unresponsive while it waits for a server that is down, so only the polls show the others.
-		const {polled, sets, bricksDown} = clusterView();
-		const reporting = sets.map(each => each.node).filter(uuid => !bricksDown.has(uuid));
+		const {polled, sets, bricksDown, failingDisks} = clusterView();
+		const reporting = sets
+			.map(each => each.node)
+			.filter(uuid => !bricksDown.has(uuid) && failingDisks?.has(uuid) !== true);
 		return !polled || mayHaveQuorum({set: state.set, reachable: new Set(reporting)}, own);
 	}
 

@@ -12,7 +12,7 @@ import {localServerUuid} from './local-brick.ts';
 import {type HealSummary} from './ports.ts';
 import {times} from '../system/times.ts';
 
-/** Minimum interval while heals are pending, unless they may have ended. The self-heal daemon sweeps as often. */
+/** Minimum interval while heals are pending, unless they may have ended. */
 const BUSY_INTERVAL_MS = 1000;
 /** Interval between two counts of zero, when there is no healing to slow down. */
 export const CONFIRMING_MS = 250;

@@ -73,11 +73,14 @@ export const explainFailure = ({set, reachable, problem}: Extract<ProbeResult, {
  * @param maxAgeMs How long cached markers may be reused. Default: `MARKER_CACHE_MS`.
  * @param isRoutine Whether the node is healthy and no event has prompted the probe. The mount's root is then looked up
  *   only if a server is missing, since the lookup of the set record also reaches every brick.
+ * @param wasSilent Whether the previous probe has timed out. An error is then confirmed by a second attempt, because the
+ *   client can fail once as it drops a hung server (GLUSTER.md G6).
  */
 export const probeMount = async (
 	mount: GenerationMount,
 	maxAgeMs?: number,
 	isRoutine = false,
+	wasSilent = false,
 ): Promise<ProbeResult> => {
 	try {
 		if (mount.set === undefined) {
@@ -95,6 +98,7 @@ export const probeMount = async (
 		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, ...stored}};
 	} catch (error) {
 		if (mount.set === undefined || getErrorCode(error) === 'HEKAFS_TIMEOUT') return {kind: 'silent'};
+		if (wasSilent) return probeMount(mount, maxAgeMs);
 		return {
 			kind: 'failed',
 			problem: describeError(error).split('\n', 1)[0]!,

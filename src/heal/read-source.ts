@@ -27,8 +27,8 @@ export interface ReadSourceInput {
 	readonly runningForMs: number;
 	/** Whether the first mount is in progress, and nothing shows that a quorum is unreachable. */
 	readonly expectsFirstMount: boolean;
-	/** Whether the mounted servers whose disks work form a quorum. */
-	readonly hasDiskQuorum: boolean;
+	/** Whether the servers that were last connected, less those with failing disks, form a quorum. */
+	readonly hadQuorum: boolean;
 	/** Whether mounting has failed. */
 	readonly mountFailed: boolean;
 	/** Time since a write succeeded through the supposedly unresponsive mount; undefined if never. */
@@ -54,13 +54,13 @@ export const chooseReadSource = (input: ReadSourceInput): 'mount' | 'mirror' => 
 			// The client drops hung servers and then responds or fails, and a hung client is replaced. But a brick whose
 			// disk stalls still answers pings, and is withdrawn only if the others have a quorum.
 			if (respondedMsAgo < RECENT_SUCCESS_MS || !hasWaited) return 'mount';
-			return input.hasDiskQuorum && !mountFailed ? 'mount' : 'mirror';
+			return input.hadQuorum && !mountFailed ? 'mount' : 'mirror';
 		case 'failed':
 			if (hasWaited && mountFailed) return 'mirror';
 			if (switching && !hasWaited) return 'mount';
-			// The client can fail once as it drops a hung server (GLUSTER.md G6).
+			// Hung bricks count as reachable, so this wait must end before a read's deadline.
 			if (hasQuorum(probe.set, probe.reachable))
-				return input.unresponsiveForMs < times.unresponsiveGraceMs ? 'mount' : 'mirror';
+				return input.unresponsiveForMs < times.hungServerMs ? 'mount' : 'mirror';
 			return isTransientFailure(probe, input.unresponsiveForMs, input.ownServer) ? 'mount' : 'mirror';
 		case 'seen':
 			return hasQuorum(probe.view.mounted, probe.view.up) ? 'mount' : 'mirror';
@@ -73,6 +73,8 @@ export class ReadSourceSelector {
 	readonly #setProblem: ProblemSetter;
 	#startedAtMs: number;
 	#source: 'mount' | 'mirror' = 'mount';
+	/** The servers that the last successful probe has found connected. */
+	#connected: ReadonlySet<NodeUuid> = new Set();
 
 	constructor(node: ControllerState) {
 		this.#node = node;
@@ -94,15 +96,17 @@ export class ReadSourceSelector {
 	choose(expectsFirstMount: boolean, failingDisks: ClusterView['failingDisks']): void {
 		const {self, current, probe, ports, problems, switching, mount} = this.#node;
 		const {mirror, problem} = ports.overlay.mirrorState();
-		const withDisks = (current?.set?.servers ?? [])
-			.map(({uuid}) => uuid)
-			.filter(uuid => (uuid === self ? !problems.has('disk') : failingDisks?.has(uuid) !== true));
+		if (probe?.kind === 'seen') this.#connected = probe.view.up;
+		const working = [...this.#connected].filter(uuid =>
+			uuid === self ? !problems.has('disk') : failingDisks?.has(uuid) !== true,
+		);
 		this.#source = chooseReadSource({
 			probe: current === undefined ? undefined : probe,
 			switching: switching.why !== undefined,
 			runningForMs: ports.now() - this.#startedAtMs,
-			expectsFirstMount,
-			hasDiskQuorum: current?.set !== undefined && hasQuorum(current.set, new Set(withDisks)),
+			// Reads return from the mirror only when a mount responds.
+			expectsFirstMount: expectsFirstMount && this.usesMount,
+			hadQuorum: this.usesMount && current?.set !== undefined && hasQuorum(current.set, new Set(working)),
 			mountFailed: problems.has('mount'),
 			respondedMsAgo: ports.overlay.mountRespondedMsAgo(),
 			unresponsiveForMs: ports.now() - mount.respondedAtMs,

@@ -27,6 +27,7 @@ const stuckMs = unresponsiveGraceMs + reconnectMs;
 export const times = {
 	pingTimeoutMs,
 	lostHostMs,
+	hungServerMs,
 	reconnectMs,
 	tickMs,
 	probeTimeoutMs,
@@ -40,7 +41,7 @@ export const times = {
 	idleProbeMs: IDLE_FACTOR * tickMs,
 	/** An open gate reads as `switching` after this long without renewal. */
 	gateLeaseMs: 5000,
-	/** Writers wait this long for an unresponsive mount, and all calls for one that fails although a quorum is reachable. */
+	/** Writers wait this long for a mount that is unresponsive, or that fails although a quorum is reachable. */
 	unresponsiveGraceMs,
 	/** A mount that is unresponsive this long is replaced, and a brick that stays disconnected is restarted. */
 	stuckMs,

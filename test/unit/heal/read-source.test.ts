@@ -13,7 +13,7 @@ const input: ReadSourceInput = {
 	switching: false,
 	runningForMs: LATE_MS,
 	expectsFirstMount: false,
-	hasDiskQuorum: true,
+	hadQuorum: true,
 	mountFailed: false,
 	respondedMsAgo: undefined,
 	unresponsiveForMs: 2000,
@@ -29,7 +29,7 @@ test('falls back to the mirror for an unavailable mount, after a bounded wait du
 });
 
 test('stays on a mount that has just served a write, even if the last probe timed out', t => {
-	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: LATE_MS, hasDiskQuorum: false};
+	const answered = {...input, respondedMsAgo: 10, unresponsiveForMs: LATE_MS, hadQuorum: false};
 	t.is(chooseReadSource({...answered, probe: {kind: 'silent'}}), 'mount');
 	t.is(chooseReadSource({...answered, respondedMsAgo: RECENT_SUCCESS_MS, probe: {kind: 'silent'}}), 'mirror');
 	t.is(chooseReadSource({...answered, probe: NO_QUORUM}), 'mirror');
@@ -38,7 +38,7 @@ test('stays on a mount that has just served a write, even if the last probe time
 test('leaves an unresponsive mount only if too many disks fail, or no other mount can be made', t => {
 	const silent = {...input, probe: {kind: 'silent'}, unresponsiveForMs: LATE_MS} as const;
 	t.is(chooseReadSource(silent), 'mount');
-	for (const evidence of [{hasDiskQuorum: false}, {mountFailed: true}]) {
+	for (const evidence of [{hadQuorum: false}, {mountFailed: true}]) {
 		t.is(chooseReadSource({...silent, ...evidence}), 'mirror');
 		t.is(chooseReadSource({...silent, ...evidence, unresponsiveForMs: times.probeTimeoutMs}), 'mount');
 	}
@@ -57,19 +57,19 @@ test('waits for a failing mount that may still have a quorum', t => {
 		chooseReadSource({...input, ownServer: uuidOf(1), probe: {...failed, reachable: new Set([uuidOf(2)])}}),
 		'mount',
 	);
-	const afterHungServer = {...input, unresponsiveForMs: 2 * times.pingTimeoutMs, probe: failed};
-	t.is(chooseReadSource(afterHungServer), 'mount');
-	t.is(chooseReadSource({...afterHungServer, switching: true}), 'mount');
-	t.is(chooseReadSource({...afterHungServer, mountFailed: true}), 'mirror');
+	const failing = {...input, unresponsiveForMs: times.hungServerMs - 1, probe: failed};
+	t.is(chooseReadSource(failing), 'mount');
+	t.is(chooseReadSource({...failing, switching: true}), 'mount');
+	t.is(chooseReadSource({...failing, mountFailed: true}), 'mirror');
 	t.is(
 		chooseReadSource({
-			...afterHungServer,
+			...failing,
 			ownServer: uuidOf(1),
 			probe: {...failed, reachable: new Set([uuidOf(2)])},
 		}),
 		'mirror',
 	);
-	t.is(chooseReadSource({...input, unresponsiveForMs: times.unresponsiveGraceMs, probe: failed}), 'mirror');
+	t.is(chooseReadSource({...input, unresponsiveForMs: times.hungServerMs, probe: failed}), 'mirror');
 });
 
 test('uses the mirror at startup once mounting fails or no quorum has been reachable for several seconds', t => {
