@@ -10,13 +10,13 @@ import {type Finding, type UncheckedItem} from './finding.ts';
 import {type Observations} from './observations.ts';
 import {type CheckName, DOCTOR_CHECKS, FINDING_CODES} from '../../membership/catalogue.ts';
 
-type Code = Finding['code'];
+type DiagnosedCode = Finding['code'];
 
 /** Faults of a path, with which any port check or request can time out. */
-const BAD_LINK: readonly Code[] = ['packet-loss', 'mtu-mismatch'];
+const BAD_LINK: readonly DiagnosedCode[] = ['packet-loss', 'mtu-mismatch'];
 
 /** For each of the doctor's own findings, the root causes that suppress it, regardless of their subject. */
-const SUPPRESSED_BY: Partial<Record<Code, readonly Code[]>> = {
+const SUPPRESSED_BY: Partial<Record<DiagnosedCode, readonly DiagnosedCode[]>> = {
 	'name-unresolved': ['address-changed'],
 	'node-isolated': ['route-blocked', 'address-changed', ...BAD_LINK],
 	'port-blocked': ['packet-loss', 'ipv6-disabled'],
@@ -117,7 +117,7 @@ export const diagnose = (observed: Observations): Diagnosis => {
 	]);
 	const causes = selectRootCauses(all.findings);
 	const isReason = ({check}: Finding): boolean => check === 'agreement';
-	const order: readonly Code[] = FINDING_CODES;
+	const order: readonly DiagnosedCode[] = FINDING_CODES;
 	const findings = [
 		...mergeDuplicates(causes.filter(finding => !isReason(finding))).toSorted(
 			(a, b) => order.indexOf(a.code) - order.indexOf(b.code),
