@@ -33,6 +33,7 @@ import {isOrphaned} from './reconfigure/finalize.ts';
 import {ReadSourceSelector} from './read-source.ts';
 import {desiredExport, brickMatchesDesiredState, localServerUuid, stopServing} from './local-brick.ts';
 import {MARKER_CACHE_MS} from './metadata.ts';
+import {type Task} from '../system/util/tasks.ts';
 import {times} from '../system/times.ts';
 
 const debug = createDebug('hekafs:heal');
@@ -68,14 +69,11 @@ export class Controller {
 	readonly #options: ControllerOptions;
 	readonly #heals: HealCounter;
 	readonly #readSource: ReadSourceSelector;
-	/** Cancels the next tick. */
-	#cancelTick: () => void = () => undefined;
+	#task: Task | undefined;
 	/** Cancels the fallback to the mirror that is due if nothing is mounted soon after the start. */
 	#cancelMirrorFallback: () => void = () => undefined;
 	/** Until when writes may wait for the first mount; -Infinity once an attempt has ended. */
 	#startingUntilMs = -Infinity;
-	#runningTick: Promise<void> | undefined;
-	#tickAgain = false;
 	#stopping = false;
 	#retryAtMs = 0;
 	/** The server set whose last mount has failed, and when that may be tried again. */
@@ -215,11 +213,12 @@ export class Controller {
 
 	/** Runs a complete tick with a fresh probe and returns its decision. */
 	async tickNow(): Promise<ControllerDecision> {
-		await this.#runningTick;
-		this.#options.node.resume();
-		this.#awaitsServerCount = false;
-		this.requestTick();
-		await this.#runningTick;
+		if (this.#stopping) return this.#decision;
+		await this.#getTask().runNow(() => {
+			this.#options.node.resume();
+			this.#awaitsServerCount = false;
+			this.#probedAtMs = -Infinity;
+		});
 		return this.#decision;
 	}
 
@@ -255,10 +254,9 @@ export class Controller {
 	async stop(): Promise<void> {
 		this.#stopping = true;
 		this.quorum.stop();
-		this.#cancelTick();
 		this.#cancelMirrorFallback();
 		this.#updateGate();
-		await this.#runningTick;
+		await this.#task?.stop();
 	}
 
 	/** Returns the reconcile action that this node would run now, without running it. */
@@ -300,25 +298,20 @@ export class Controller {
 	}
 
 	#startTick(): void {
-		if (this.#stopping) return;
-		if (this.#runningTick !== undefined) {
-			this.#tickAgain = true;
-			return;
-		}
-		this.#cancelTick();
-		this.#runningTick = this.#tick().finally(() => {
-			this.#runningTick = undefined;
-			if (this.#stopping) return;
-			const again = this.#tickAgain;
-			this.#tickAgain = false;
-			const {node} = this.#options;
-			// A deferring node does not probe, and must notice its first user quickly.
-			const intervalMs =
-				(this.isSteady && !node.switching.isDeferred) || this.#isWaitingToJoin
-					? node.scaleInterval(times.tickMs, 'the cluster')
-					: times.busyTickMs;
-			this.#cancelTick = node.ports.afterCoalesced(again ? 0 : intervalMs, () => this.#startTick());
-		});
+		if (!this.#stopping) this.#getTask().wake();
+	}
+
+	/** The task begins with the first tick that is requested. */
+	#getTask(): Task {
+		const {node} = this.#options;
+		// A deferring node does not probe, and must notice its first user quickly.
+		const atLeastEveryMs = (): number =>
+			(this.isSteady && !node.switching.isDeferred) || this.#isWaitingToJoin
+				? node.scaleInterval(times.tickMs, 'the cluster')
+				: times.busyTickMs;
+		return (this.#task ??= node.tasks.run('run the control loop', {atLeastEveryMs}, async () =>
+			this.#tick(),
+		));
 	}
 
 	/** Whether there is nothing to probe or mount until a command or a round of discovery requests a tick. */

@@ -97,6 +97,20 @@ export class Task {
 		if (this.#running === undefined) this.#armTimer();
 	};
 
+	/**
+	 * Waits for the current run, starts another one whatever the schedule, and resolves when that has ended. Never rejects.
+	 * @param prepare Called between the two runs.
+	 */
+	async runNow(prepare?: () => void): Promise<void> {
+		await this.#running;
+		prepare?.();
+		if (this.#running === undefined && !this.#isStopped) {
+			this.#cancelTimer();
+			this.#start();
+		}
+		await this.#running;
+	}
+
 	/** Prevents further runs, and resolves when the current one has ended. A job must not await its own stop. */
 	async stop(): Promise<void> {
 		this.#isStopped = true;

@@ -37,6 +37,23 @@ test('events during a run cause one more, after the pause', async t => {
 	t.deepEqual(startsMs, [0, 400]);
 });
 
+test('`runNow` resolves after a run that has begun since the call, and runs no stopped task', async t => {
+	const {clock, event, startsMs, task} = startTask({atLeastEveryMs: Infinity, pauseMs: 1000}, async each =>
+		sleep(each, 100),
+	);
+	event.emit();
+	await clock.advance(50);
+	let isDone = false;
+	void task.runNow().then(() => (isDone = true));
+	await clock.advance(149);
+	t.deepEqual([startsMs, isDone], [[0, 100], false]);
+	await clock.advance(1);
+	t.true(isDone);
+	await task.stop();
+	await task.runNow();
+	t.is(startsMs.length, 2);
+});
+
 test('a failing job is retried with a backoff, and each error is logged once', async t => {
 	const errors = ['full', 'full', 'stalled'];
 	const {clock, event, log, startsMs, task} = startTask({atLeastEveryMs: 60_000}, () => {
