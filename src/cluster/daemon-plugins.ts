@@ -79,6 +79,15 @@ interface DaemonHooksOptions {
 	readonly log: (text: string) => void;
 }
 
+interface HookResultsRequest {
+	/** Of a transaction, or chosen by the sender of a query. */
+	readonly id: string;
+	/** Contains the deployed files. HekaFS 0.4.0 does not send it. */
+	readonly path?: BytePath | undefined;
+	/** Whether to report on the present content of the path instead of a transaction. */
+	readonly isQuery?: boolean;
+}
+
 /** These operations can move or link a directory, and so affect paths that the record does not name. */
 const SUBTREE_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange', 'symlink']);
 
@@ -104,6 +113,8 @@ class DaemonHooks {
 	#healEpoch: number | undefined;
 	#problem: string | undefined;
 	#isStopped = false;
+	/** Until the folder has been read, the absence of hooks means nothing. */
+	#isLoaded = false;
 
 	constructor(options: DaemonHooksOptions) {
 		this.#options = options;
@@ -139,6 +150,7 @@ class DaemonHooks {
 	 */
 	async reload(): Promise<boolean> {
 		const changed = await this.#hooks.reload(this.#options.node.ports.now());
+		this.#isLoaded = true;
 		if (!changed || this.#isStopped) return false;
 		this.#matches = compileGlobs(this.#hooks.patterns);
 		if (this.all.length === 0) this.#stopLoop();
@@ -167,6 +179,27 @@ class DaemonHooks {
 	/** Schedules a scan if a change that the mirror has found may affect a hook. */
 	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
 		if (this.all.length > 0 && (isSubtree || this.#matchesAnyHook(pathToBytes(path)))) this.#requestScan();
+	}
+
+	/** See `Plugins.getHookResults`. */
+	getResults({
+		id,
+		path,
+		isQuery,
+	}: HookResultsRequest): CommitHookResults & {readonly warning: string | undefined} {
+		if (isQuery === true && this.all.length > 0 && this.commits.addQuery(id, path ?? '')) this.#requestScan();
+		const {isComplete, results} = this.commits.get(id) ?? {
+			isComplete: this.#isLoaded && this.all.length === 0,
+			results: [],
+		};
+		// The caller reads the results incrementally, so these must come last.
+		const unusable = isComplete && path !== undefined ? this.#hooks.listUnusable(path) : [];
+		const other = this.problems.find(({name}) => !unusable.some(each => each.name === name));
+		return {
+			isComplete,
+			results: [...results, ...unusable.map(({name, problem}) => ({hook: name, problem}))],
+			warning: other && `${other.name}: ${other.problem}`,
+		};
 	}
 
 	/** Stops all hooks permanently. */
@@ -241,7 +274,7 @@ class DaemonHooks {
 		// listed.
 		this.#needsScan = false;
 		this.#healEpoch = node.ports.gate.healEpoch;
-		const {revision} = this.commits;
+		const {revision, queries} = this.commits;
 		try {
 			const {stamps, files, linked, overflow} = await scanTree(
 				this.#hooks.patterns,
@@ -261,6 +294,7 @@ class DaemonHooks {
 				const replaced = this.#replacements.update(files, this.isValidated, node.ports.now());
 				this.commits.recordScan(this.all, files);
 				this.#hooks.recordScan(stamps, node.ports.now(), replaced);
+				this.commits.answerQueries(queries, this.all, {files, linked});
 			} else this.#needsScan = true;
 			this.#setProblem(
 				overflow &&
@@ -500,13 +534,12 @@ export class Plugins implements Validation {
 		}
 	}
 
-	/** Returns the results of the hooks that a transaction has triggered so far. */
-	getHookResults(id: string): CommitHookResults & {readonly warning: string | undefined} {
-		const [first] = this.#hooks.problems;
-		return {
-			...(this.#hooks.commits.get(id) ?? {isComplete: !this.hasHooks, results: []}),
-			warning: first && `${first.name}: ${first.problem}`,
-		};
+	/**
+	 * Returns the results so far of the hooks that a transaction has triggered, or that a query concerns. A hook that is
+	 * meant for the path but cannot be used counts as failed.
+	 */
+	getHookResults(request: HookResultsRequest): ReturnType<DaemonHooks['getResults']> {
+		return this.#hooks.getResults(request);
 	}
 
 	#recordInJournal(write: RejectedWrite): void {

@@ -1,4 +1,5 @@
-/** Gathers the results of a transaction's hooks from all nodes, for `hfs_config apply --wait`. */
+/** Gathers the results of hooks from all nodes, for `hfs_config apply --wait`. */
+import {randomUUID} from 'node:crypto';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {describeCauses} from '../system/errors.ts';
@@ -13,7 +14,7 @@ const REQUEST_TIMEOUT_MS = 3000;
 const OLD_VERSION_REPLY = {
 	isComplete: true,
 	results: [],
-	warning: 'its version does not report the results of hooks',
+	warning: 'its version does not report these results',
 } as const;
 
 /** The result of one hook on one node, or of the whole node if `hook` is null. */
@@ -32,8 +33,12 @@ export const createHookReporter = (
 	client: Pick<PeerClient, 'sendOnce'>,
 	plugins: Pick<Plugins, 'getHookResults'>,
 ): Service<'deployments'> => ({
-	getHookResults: ({id}) => plugins.getHookResults(id),
-	async awaitHooks({id, timeoutMs, failsFast}, {line, signal}) {
+	getHookResults: request => plugins.getHookResults(request),
+	getHookState: request => plugins.getHookResults({...request, isQuery: true}),
+	async awaitHooks({id, path, timeoutMs, failsFast}, {line, signal}) {
+		const [request, isQuery] = [{id: id ?? randomUUID(), path}, id === undefined];
+		// HekaFS 0.4.0 would take a query for a transaction and wait for it, so a query has its own endpoint.
+		const endpoint = isQuery ? '/v1/peer/hook-state' : '/v1/peer/hook-results';
 		let isCancelled = false;
 		// A rollback must not wait for the request to a node that is down.
 		let cancel = (): void => undefined;
@@ -48,9 +53,9 @@ export const createHookReporter = (
 			const poll = async (): Promise<boolean> => {
 				const reply =
 					node === self
-						? plugins.getHookResults(id)
+						? plugins.getHookResults({...request, isQuery})
 						: await client
-								.sendOnce(node, '/v1/peer/hook-results', {id}, REQUEST_TIMEOUT_MS)
+								.sendOnce(node, endpoint, request, REQUEST_TIMEOUT_MS)
 								.catch((error: unknown) =>
 									/path not found/.test(describeCauses(error)) ? OLD_VERSION_REPLY : undefined,
 								);

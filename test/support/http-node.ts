@@ -236,7 +236,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		},
 		withdrawal: {handle: async () => Promise.resolve({consents: false, lacksQuorum: false})},
 		scrubber: {handleRequest: refuse},
-		deployments: {awaitHooks: refuse, getHookResults: refuse},
+		deployments: {awaitHooks: refuse, getHookResults: refuse, getHookState: refuse},
 		bricks: {inspect: refuse},
 		replica: {handle: refuse},
 		seeds: {mirror: refuse, brick: refuse},

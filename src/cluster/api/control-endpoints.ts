@@ -84,10 +84,18 @@ export const CONTROL_ENDPOINTS = {
 		request: z.object({root: nonEmpty, paths: z.array(bytePath)}),
 		maxBodyBytes: TREE_BODY_BYTES,
 	},
-	/** Sends each node's `HookReport`s for a transaction, as they arrive. `failsFast` ends at the first failure. */
+	/**
+	 * Sends each node's `HookReport`s as they arrive: for a transaction, or without `id` for the present content of
+	 * `path`. `failsFast` ends at the first failure.
+	 */
 	'/v1/hook-results': {
 		handler: 'deployments.awaitHooks',
-		request: z.object({id: nonEmpty, timeoutMs: counterSchema, failsFast: flag}),
+		request: z.object({
+			id: nonEmpty.optional(),
+			path: bytePath.optional(),
+			timeoutMs: counterSchema,
+			failsFast: flag,
+		}),
 	},
 	/** Starts self-heal, resolves split brain, and counts pending heals. */
 	'/v1/heal': {handler: 'control.heal', request: z.object({keep})},

@@ -26,6 +26,7 @@ import {brickSeedRequestSchema} from '../../repair/seed/protocol.ts';
 import {scrubRequestSchema} from '../../repair/scrub/protocol.ts';
 import {peerRequestSchema, treeRequestSchema} from '../../repair/quorum-loss/protocol.ts';
 import {nodeCopiesSchema} from '../../repair/purge/node-copies.ts';
+import {assumeBytePath} from '../../system/util/byte-path.ts';
 import {type PathsOfKind, type PeerEndpoint, type ReplyOf, type RequestOf} from './endpoint.ts';
 import {locksRequestSchema, nodeLocksSchema} from './lock-holders.ts';
 import {
@@ -43,6 +44,15 @@ const MAX_REASON_CHARS = 500;
 
 // Control characters from a peer must not reach logs or terminals.
 const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
+const hookResultsSchemas = {
+	request: z.object({id: z.string(), path: z.string().transform(assumeBytePath).optional()}),
+	reply: z.object({
+		isComplete: z.boolean(),
+		/** Why the results may lack a hook. */
+		warning: reasonSchema.optional(),
+		results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
+	}),
+};
 const setRequestSchema = z.object({
 	/** The server set that the request is about. */
 	set: serverSetSchema,
@@ -159,16 +169,9 @@ export const PEER_ENDPOINTS = {
 		reply: nodeLocksSchema,
 	},
 	/** The results of the hooks that a transaction has triggered on this node. */
-	'/v1/peer/hook-results': {
-		handler: 'deployments.getHookResults',
-		request: z.object({id: z.string()}),
-		reply: z.object({
-			isComplete: z.boolean(),
-			/** Why the results may lack a hook. */
-			warning: reasonSchema.optional(),
-			results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
-		}),
-	},
+	'/v1/peer/hook-results': {handler: 'deployments.getHookResults', ...hookResultsSchemas},
+	/** The results of this node's hooks for the content that `path` has at the first request with this `id`. */
+	'/v1/peer/hook-state': {handler: 'deployments.getHookState', ...hookResultsSchemas},
 	/** Prepares this node for a query of the history, a backup or a transaction; see `QuiesceRequest`. */
 	'/v1/peer/quiesce': {
 		handler: 'quiescer.handle',

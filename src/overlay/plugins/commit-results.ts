@@ -1,7 +1,7 @@
-/** Collects the results of the hooks that each recent transaction has triggered on this node, for `apply --wait`. */
+/** Collects the results of this node's hooks for recent transactions and for a path's present content, for `--wait`. */
 import {LRUCache} from 'lru-cache';
 import {type JournalRecord} from '../../store/journal/format.ts';
-import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
 import {type HookTreeScan} from './hook-scan.ts';
 import {Hooks} from './hooks.ts';
 
@@ -19,6 +19,8 @@ export class CommitResults {
 	revision = 0;
 	/** The paths of the transactions that no scan has seen yet, by ID. */
 	readonly #unscanned = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
+	/** The paths of the queries that no scan has seen yet, by ID. */
+	readonly #queries = new LRUCache<string, BytePath>({max: COMMITS_MAX});
 	readonly #results = new LRUCache<string, CommitHookResults>({max: COMMITS_MAX});
 	#previous: HookTreeScan['files'] = new Map();
 
@@ -36,6 +38,16 @@ export class CommitResults {
 		return revision !== this.revision;
 	}
 
+	/**
+	 * Asks whether the hooks have succeeded on the content that the next scan finds at and below a path.
+	 * @returns Whether the ID is new.
+	 */
+	addQuery(id: string, path: BytePath): boolean {
+		if (this.#queries.has(id) || this.#results.has(id)) return false;
+		this.#queries.set(id, path);
+		return true;
+	}
+
 	/** Call before the hooks receive a scan that includes all records so far. */
 	recordScan(hooks: Hooks['all'], files: HookTreeScan['files']): void {
 		for (const [id, changed] of this.#unscanned) {
@@ -45,20 +57,52 @@ export class CommitResults {
 					? [alias]
 					: [],
 			);
-			const outcome: CommitHookResults = {isComplete: false, results: []};
-			const runs = hooks.map(async hook => {
-				const result = await hook.observeNextRun([...changed, ...aliases]);
-				if (result !== undefined) outcome.results.push({hook: hook.name, problem: result.problem ?? null});
-			});
-			void Promise.all(runs).then(() => (outcome.isComplete = true));
-			if (!this.#results.has(id)) this.#results.set(id, outcome);
+			this.#collect(id, hooks, async hook => hook.observeNextRun([...changed, ...aliases]));
 		}
 		this.#unscanned.clear();
 		this.#previous = files;
 	}
 
-	/** Returns the results so far; undefined if no scan has seen the transaction. */
+	/** The IDs and paths of the queries that wait for a scan. */
+	get queries(): ReadonlyMap<string, BytePath> {
+		return new Map(this.#queries);
+	}
+
+	/**
+	 * Call after the hooks have received a scan.
+	 * @param queries From before the scan, which may lack a later change.
+	 */
+	answerQueries(
+		queries: CommitResults['queries'],
+		hooks: Hooks['all'],
+		{files, linked}: Pick<HookTreeScan, 'files' | 'linked'>,
+	): void {
+		for (const [id, top] of queries) {
+			this.#queries.delete(id);
+			// A path that no longer resolves may have lost its target there.
+			const isLinked = [...linked].some(path => isWithin(path, top));
+			const isSelected = (alias: BytePath): boolean =>
+				isWithin(alias, top) || (files.has(alias) ? isWithin(files.get(alias)!.path, top) : isLinked);
+			this.#collect(id, hooks, async hook => hook.observeFiles(isSelected));
+		}
+	}
+
+	/** Returns the results so far; undefined if no scan has seen the transaction or query. */
 	get(id: string): CommitHookResults | undefined {
 		return this.#results.get(id);
+	}
+
+	#collect(
+		id: string,
+		hooks: Hooks['all'],
+		observe: (hook: Hooks['all'][number]) => Promise<{readonly problem: string | undefined} | undefined>,
+	): void {
+		const outcome: CommitHookResults = {isComplete: false, results: []};
+		const runs = hooks.map(async hook => {
+			const result = await observe(hook);
+			if (result !== undefined) outcome.results.push({hook: hook.name, problem: result.problem ?? null});
+		});
+		void Promise.all(runs).then(() => (outcome.isComplete = true));
+		if (!this.#results.has(id)) this.#results.set(id, outcome);
 	}
 }

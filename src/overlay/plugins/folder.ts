@@ -62,7 +62,9 @@ export const parseHeaderSettings = (header: string): ReadonlyMap<string, string>
 	);
 
 /** Returns the patterns of a command's `hekafs-paths` line, or a `problem` if they are missing or invalid. */
-export const parseCommandPatterns = ({settings}: PluginFile): ReturnType<typeof checkPatterns> =>
+export const parseCommandPatterns = ({
+	settings,
+}: Pick<PluginFile, 'settings'>): ReturnType<typeof checkPatterns> =>
 	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? []);
 
 const readHeader = async (file: string): Promise<string> => {
@@ -74,6 +76,14 @@ const readHeader = async (file: string): Promise<string> => {
 	} finally {
 		await handle.close();
 	}
+};
+
+/** Returns the patterns of a command that cannot be used; `**` if they are unknown. */
+export const readIntendedPatterns = async (file: string): Promise<readonly string[]> => {
+	const patterns = parseCommandPatterns({
+		settings: parseHeaderSettings(await readHeader(file).catch(() => '')),
+	});
+	return 'problem' in patterns ? ['**'] : patterns;
 };
 
 /**

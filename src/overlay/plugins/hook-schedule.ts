@@ -61,6 +61,10 @@ export class HookSchedule {
 		return this.#lastSuccess;
 	}
 
+	get lastScan(): FileStamps {
+		return this.#lastScan;
+	}
+
 	/** Whether the last scan has found changes for which no run has started. */
 	get hasChanges(): boolean {
 		return this.#changed;

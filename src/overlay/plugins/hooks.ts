@@ -7,18 +7,27 @@ import {mkdir, open, rename, rm, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
 import type {BytePath} from '../../system/util/byte-path.ts';
-import {compileGlobs} from '../../system/util/globs.ts';
+import {compileGlobs, mayMatchWithin} from '../../system/util/globs.ts';
 import {realClock} from '../../system/util/wait.ts';
 import {spawnSandboxed} from '../../system/subprocess/sandbox.ts';
 import {
 	parseCommandPatterns,
 	type PluginFile,
+	type PluginFolderScan,
 	type PluginProblem,
 	checkFolderPermissions,
+	readIntendedPatterns,
 	scanPluginFolder,
 } from './folder.ts';
 import {REPLACEMENT_WAIT_MS} from './hook-scan.ts';
-import {decodePath, filterStamps, HookSchedule, type HookState, type FileStamps} from './hook-schedule.ts';
+import {
+	decodePath,
+	diffStamps,
+	filterStamps,
+	HookSchedule,
+	type HookState,
+	type FileStamps,
+} from './hook-schedule.ts';
 import {sanitizeOutput} from './runners.ts';
 import {verifyBeforeStart} from './trusted-path.ts';
 
@@ -202,10 +211,12 @@ class Hook {
 	#settings: HookSettings;
 	#matches: (path: string) => boolean;
 	#run: HookRun | undefined;
+	/** The result of the run that has started last. */
+	#lastResult: Promise<HookResult> | undefined;
 	readonly #saveLock = pLimit(1);
 	/** Since when a run that is due has waited for replacements. */
 	#deferredSinceMs: number | undefined;
-	/** The callers of `observeNextRun`. */
+	/** The callers that wait for the next run. */
 	readonly #observers: Array<(result: HookResult | undefined) => void> = [];
 	#stopped = false;
 	#succeeded = 0;
@@ -270,6 +281,24 @@ class Hook {
 		return new Promise(resolve => this.#observers.push(resolve));
 	}
 
+	/**
+	 * Finds out whether the hook has succeeded on some files as the last scan has seen them. Call after `recordScan`.
+	 * @returns The result of the run that covers these files, which may be a future run; undefined if the hook has none
+	 *   of these files.
+	 */
+	async observeFiles(
+		isSelected: (path: BytePath) => boolean,
+	): Promise<Pick<HookResult, 'problem'> | undefined> {
+		const {lastSuccess, lastScan, hasChanges} = this.#schedule;
+		if (!diffStamps(lastSuccess, lastScan).some(isSelected))
+			return [...lastScan.keys()].some(isSelected) ? {problem: undefined} : undefined;
+		if (!hasChanges) return this.#lastResult;
+		return (
+			(await new Promise<HookResult | undefined>(resolve => this.#observers.push(resolve))) ??
+			this.#lastResult
+		);
+	}
+
 	isDue(nowMs: number): boolean {
 		return this.#schedule.isDue(nowMs);
 	}
@@ -315,7 +344,8 @@ class Hook {
 		const {changed, log} = this.#options;
 		changed();
 		const observers = this.#observers.splice(0);
-		const result = await this.#verifyAndRun(paths);
+		this.#lastResult = this.#verifyAndRun(paths);
+		const result = await this.#lastResult;
 		for (const resolve of observers) resolve(result);
 		if (this.#stopped) return;
 		this.#recordResult(paths.length, at, result);
@@ -378,6 +408,7 @@ export class Hooks {
 	/** Files that failed to load, by name. A file is tried again when its stamp changes. */
 	readonly #loadFailures = new Map<string, {readonly stamp: string; readonly problem: string}>();
 	#folderProblems: readonly PluginProblem[] = [];
+	#unusable: ReadonlyArray<PluginProblem & {readonly patterns: readonly string[]}> = [];
 
 	constructor(options: HooksOptions) {
 		this.#options = options;
@@ -399,12 +430,19 @@ export class Hooks {
 		];
 	}
 
+	/** Lists the hooks of which no version is loaded, and which may be meant for files at or below a path. */
+	listUnusable(path: BytePath): readonly PluginProblem[] {
+		return this.#unusable.filter(({patterns}) =>
+			patterns.some(each => mayMatchWithin(each, decodePath(path))),
+		);
+	}
+
 	/**
 	 * Rescans the folder, and loads, replaces or removes hooks.
 	 * @returns Whether the hooks or the problems have changed.
 	 */
 	async reload(nowMs: number): Promise<boolean> {
-		const {files, problems} = await this.#scanFolder();
+		const {files, problems, refused = []} = await this.#scanFolder();
 		let changed = this.#updateProblems(problems);
 		const names = new Set(files.map(({name}) => name));
 		for (const [name, hook] of this.#hooks) {
@@ -422,6 +460,14 @@ export class Hooks {
 			this.#load(file, nowMs);
 			changed = true;
 		}
+		this.#unusable = await Promise.all(
+			[...this.problems, ...refused]
+				.filter(({name}) => !this.#hooks.has(name))
+				.map(async each => ({
+					...each,
+					patterns: await readIntendedPatterns(join(this.#options.directory, each.name)),
+				})),
+		);
 		return changed;
 	}
 
@@ -448,16 +494,20 @@ export class Hooks {
 
 	/**
 	 * Write access to the plugin folder allows replacing `hooks.d`, so no hook is loaded then. The validators report
-	 * that problem.
+	 * that problem, so the hooks are only listed as `refused`.
 	 */
-	async #scanFolder(): ReturnType<typeof scanPluginFolder> {
+	async #scanFolder(): Promise<PluginFolderScan & {readonly refused?: readonly PluginProblem[]}> {
+		const {directory} = this.#options;
 		const none = {files: [], problems: []};
+		let problem: string | undefined;
 		try {
-			if ((await checkFolderPermissions(dirname(this.#options.directory))) !== undefined) return none;
+			problem = await checkFolderPermissions(dirname(directory));
 		} catch {
 			return none;
 		}
-		return await scanPluginFolder(this.#options.directory, false);
+		const scan = await scanPluginFolder(directory, false);
+		if (problem === undefined) return scan;
+		return {...none, refused: [...scan.files, ...scan.problems].map(({name}) => ({name, problem}))};
 	}
 
 	/** If a new version is invalid, the previous version stays loaded. */

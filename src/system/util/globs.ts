@@ -56,3 +56,11 @@ export const compileGlobs = (patterns: readonly string[]): ((path: string) => bo
 	const expression = new RegExp(`^(?:${patterns.map(patternToRegex).join('|')})$`, 'su');
 	return path => expression.test(path);
 };
+
+/** Whether a pattern can match a path, or anything below it. The root is the empty string. */
+export const mayMatchWithin = (pattern: string, path: string): boolean => {
+	const parts = pattern.split('/');
+	return (path === '' ? [] : path.split('/'))
+		.slice(0, parts.includes('**') ? parts.indexOf('**') : undefined)
+		.every((name, i) => compileGlobs(parts.slice(i, i + 1))(name));
+};

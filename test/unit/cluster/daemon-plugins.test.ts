@@ -1,6 +1,6 @@
-/** The daemon's validators: journal records for rejected writes, dry runs, and digests in the status report. */
+/** The daemon's plugins: journal records for rejected writes, dry runs, digests in the status report, and unusable hooks. */
 import {createHash} from 'node:crypto';
-import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -10,6 +10,8 @@ import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/cluster/daemon-plugins.ts';
 import {errnoName} from '../../../src/system/posix/errno.ts';
+import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
+import {pollUntil, realClock} from '../../../src/system/util/wait.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
 
 const VALIDATOR = `#!/bin/sh
@@ -32,8 +34,8 @@ const loadPlugins = async (t: ExecutionContext) => {
 		state: directory,
 		run: directory,
 		mountpoint: '/etc/hekafs',
-		// The cast is safe: only `start` and running hooks use the node.
-		node: undefined as never,
+		// The cast is safe: no background job runs.
+		node: {ports: realClock, tasks: {run: () => ({wake: () => undefined, stop: () => undefined})}} as never,
 		barriers: {isBarred: async () => Promise.resolve(false)},
 		changed: () => undefined,
 		log: text => logged.push(text),
@@ -52,7 +54,7 @@ const loadPlugins = async (t: ExecutionContext) => {
 	logged.length = 0;
 	const write = async (content: string, fh?: number): Promise<boolean> =>
 		plugins.check({path: Buffer.from('a.conf'), content: Buffer.from(content), uid: 7, pid: process.pid, fh});
-	return {plugins, ring, logged, write};
+	return {plugins, ring, logged, write, directory};
 };
 
 const decodeRecord = (payload: Buffer): JournalRecord => {
@@ -129,3 +131,27 @@ test("members receive the digest of each validator's file, and the public does n
 	t.like(parsed, {report: {plugins: {validators: [{name: 'check', digest}]}}});
 	t.false(JSON.stringify(toPublicReport(report)).includes(digest));
 });
+
+for (const [cause, header, mode, folderMode, failing] of [
+	['is not executable', 'paths: p/*/f q/**', 0o644, 0o755, ['', 'p', 'p/x', 'q/x/y']],
+	['has no patterns', 'delay: 1', 0o755, 0o755, ['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r']],
+	['is in a writable folder', 'paths: r', 0o755, 0o777, ['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r']],
+] as const)
+	test(`a hook that ${cause} fails the deployments that it may be meant for`, async t => {
+		const {plugins, directory} = await loadPlugins(t);
+		mkdirSync(join(directory, 'hooks.d'), {mode: 0o755});
+		writeFileSync(join(directory, 'hooks.d/h'), `#!/bin/sh\n# hekafs-${header}\n`, {mode});
+		chmodSync(directory, folderMode);
+		const isComplete = (): boolean => plugins.getHookResults({id: '1'}).isComplete;
+		t.false(isComplete(), 'before the hooks are loaded');
+		plugins.start();
+		t.true(await pollUntil(isComplete, {intervalMs: 1, timeoutMs: 10_000}));
+		t.deepEqual(
+			['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r'].filter(path =>
+				plugins
+					.getHookResults({id: '1', path: assumeBytePath(path)})
+					.results.some(({problem}) => problem !== null),
+			),
+			[...failing],
+		);
+	});

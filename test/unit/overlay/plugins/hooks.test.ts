@@ -10,7 +10,10 @@ import {
 	parseHeaderSettings,
 	type PluginFile,
 } from '../../../../src/overlay/plugins/folder.ts';
+import {CommitResults} from '../../../../src/overlay/plugins/commit-results.ts';
 import {HookStateStore, Hooks, parseHookSettings} from '../../../../src/overlay/plugins/hooks.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {pathMap} from '../../../support/path-map.ts';
 
 const file = (head: string): PluginFile => ({
@@ -112,6 +115,73 @@ test('loads, replaces and unloads hooks, keeps the last valid version, and refus
 	rmSync(inner, {recursive: true});
 	await hooks.reload(0);
 	t.deepEqual([hooks.all.length, hooks.problems.length], [0, 0]);
+});
+
+test('a query reports whether a hook has succeeded on the present content of a path', async t => {
+	const {outer, inner, writeHook} = createFolder(t);
+	const stateStore = new HookStateStore(join(outer, 'memory'));
+	await stateStore.write(
+		'a',
+		pathMap([
+			['same/f', '1'],
+			['changed/f', '1'],
+			['removed/f', '1'],
+		]),
+	);
+	writeHook('a', '# hekafs-paths: */f');
+	const hooks = new Hooks({
+		directory: inner,
+		stateStore,
+		root: '/',
+		changed: () => undefined,
+		log: () => undefined,
+	});
+	await hooks.reload(0);
+	// Without its file, each run of the hook fails.
+	rmSync(join(inner, 'a'));
+	const stamps = pathMap([
+		['same/f', '1'],
+		['changed/f', '2'],
+		['link/f', '2'],
+	]);
+	const target = {
+		path: assumeBytePath('target/f'),
+		name: Buffer.from('f'),
+		ino: '',
+		mode: 0,
+		size: 0,
+		stamp: '2',
+		digest: null,
+	};
+	const scan = {files: new Map([[assumeBytePath('link/f'), target]]), linked: new Set<never>()};
+	const commits = new CommitResults();
+	const query = (id: string, path: string): void => {
+		t.true(commits.addQuery(id, assumeBytePath(path)));
+		commits.answerQueries(commits.queries, hooks.all, scan);
+		t.false(commits.addQuery(id, assumeBytePath(path)));
+	};
+	const listSuccesses = async (id: string): Promise<boolean[]> => {
+		t.true(await pollUntil(() => commits.get(id)!.isComplete, {intervalMs: 1, timeoutMs: 10_000}));
+		return commits.get(id)!.results.map(({problem}) => problem === null);
+	};
+	hooks.recordScan(stamps, 0);
+	query('pending', 'changed');
+	query('unaffected', 'same');
+	t.deepEqual(await listSuccesses('unaffected'), [true]);
+	t.false(commits.get('pending')!.isComplete);
+	hooks.recordScan(stamps, 1000);
+	t.deepEqual(await listSuccesses('pending'), [false]);
+	for (const [path, expected] of Object.entries({
+		'': [false],
+		changed: [false],
+		removed: [false],
+		target: [false],
+		same: [true],
+		other: [],
+	})) {
+		query(path, path);
+		t.deepEqual(await listSuccesses(path), expected, path);
+	}
 });
 
 test('persists hook state, and treats a missing or corrupt file as empty', async t => {
