@@ -213,9 +213,13 @@ export const limitProgress = (
 	};
 };
 
-/** Replaces the handlers of a signal or an error with one that does nothing, until disposal. */
-export const ignoreEvent = (emitter: NodeJS.EventEmitter, event: string): Disposable => {
-	const [handlers, ignore] = [emitter.listeners(event) as Array<() => void>, (): void => undefined];
+/** Suspends the handlers of a signal or an error until disposal. `onIgnored` is called instead. */
+export const ignoreEvent = (
+	emitter: NodeJS.EventEmitter,
+	event: string,
+	onIgnored?: (event: string) => void,
+): Disposable => {
+	const [handlers, ignore] = [emitter.listeners(event) as Array<() => void>, (): void => onIgnored?.(event)];
 	emitter.on(event, ignore);
 	for (const handler of handlers) emitter.off(event, handler);
 	return {

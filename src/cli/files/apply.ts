@@ -23,6 +23,7 @@ import {requireWritable, conflictError, type Proposal, listRequestedChanges} fro
 import {
 	reportDeployment,
 	addDeployOptions,
+	printLeft,
 	printText,
 	deploy,
 	NO_DEPLOYMENT,
@@ -83,12 +84,13 @@ const review = async (
 	];
 	if (!context.json())
 		terminal.out(formatProposal(proposal, report.mountpoint, createPainter(terminal.outColours)));
+	printLeft(context, proposal.left);
 	await requireAccepted(context, report, proposal);
 	if (count === 0) printText(context, `Nothing to change in ${target}.\n`);
 	else if (flags.dryRun === true)
 		printText(context, `${formatCount(count, 'change')} would be made in ${target}.\n`);
-	if (count === 0 || flags.dryRun === true) return NO_DEPLOYMENT;
-	if (flags.yes !== true)
+	if (flags.dryRun === true) return NO_DEPLOYMENT;
+	if (count > 0 && flags.yes !== true)
 		await confirmByTyping(context, verb, ['hfs_config', ...process.argv.slice(2).map(quoteWord)].join(' '));
 	return deploy(context, report, proposal, verb, flags);
 };
@@ -153,7 +155,7 @@ export const registerApply: RegisterCommand = (program, context) => {
 			`
 All nodes see all changes or none. Nothing is changed if a validator rejects a
 file, or if PATH changes after the comparison; the exit code is then 6. It is 1
-if a hook fails with --wait.
+with --wait unless the hooks have succeeded, even if there is nothing to change.
 
 Existing files keep their owner, mode and extended attributes. New files belong
 to root, and have their mode in SOURCE without write access for group and
@@ -173,13 +175,23 @@ Examples: review and deploy a checkout; deploy a commit unattended
 /** Registers `hfs_config undo`. */
 export const registerUndo: RegisterCommand = (program, context) => {
 	addReviewOptions(program.command('undo'))
-		.description('Revert the files of one apply, edit or restore, unless they have changed since')
+		.description('Revert the files of one apply, edit or restore, except those that have changed since')
 		.argument('<id>', 'as printed by apply, edit and log')
-		.addHelpText('after', '\nExample: revert a deployment\n  hfs_config undo 5b1c07e2d94a --wait')
+		.option('--force', 'also revert the files that have changed since')
+		.addHelpText(
+			'after',
+			`
+Paths that conflict with later changes are named and skipped. The exit code is
+then 3, or 6 if nothing else can be reverted. --force discards those changes,
+including new files in a directory that is removed.
+
+Example: revert a deployment
+  hfs_config undo 5b1c07e2d94a --wait`,
+		)
 		.action(
-			context.wrapAction(async (id: string, flags: ReviewFlags) => {
+			context.wrapAction(async (id: string, flags: ReviewFlags & {readonly force?: boolean}) => {
 				const report = await requireWritable(context, 'undo', flags.dryRun);
-				using proposal = await planUndo(context, report, id);
+				using proposal = await planUndo(context, report, id, flags.force === true);
 				return reportDeployment(
 					context,
 					proposal,

@@ -39,6 +39,8 @@ export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 
 	readonly proposed: TreeScan;
 	/** The state on which the changes are based. */
 	readonly current: TreeScan;
+	/** Of a reversal: the paths that it omits, because they conflict with later changes. */
+	readonly left?: readonly BytePath[];
 }
 
 /**
@@ -83,6 +85,7 @@ export const conflictError = async (
 	context: CommandContext,
 	paths: readonly BytePath[],
 	since: string,
+	remedy = 'Review these changes before you try again.',
 ): Promise<HekafsError> => {
 	const nameNode = createNodeNamer((await fetchStatus(context)).report);
 	const shown = paths.slice(0, CONFLICTS_SHOWN);
@@ -101,7 +104,7 @@ export const conflictError = async (
 		'HEKAFS_CONFLICT',
 		`${names} changed since ${since}${entries.size > 0 ? '. The last changes were:' : ''}${[...entries].join('')}`,
 		{
-			remedy: 'Nothing was changed. Review these changes before you try again.',
+			remedy: `Nothing was changed. ${remedy}`,
 		},
 	);
 };

@@ -1,11 +1,13 @@
 /** The steps that `hfs_config apply`, `edit` and `undo` share after planning: the commit, the hooks and the rollback. */
 import {type Command} from 'commander';
+import {type ControlBody} from '../../cluster/api/control-endpoints.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type HookReport} from '../../cluster/hook-reports.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {EXIT, type ExitCode, HekafsError, describeCauses} from '../../system/errors.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {type CommandContext, runOperation} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {formatCount} from '../format.ts';
@@ -29,6 +31,8 @@ export interface Deployment {
 	readonly id: string | null;
 	readonly hooks: readonly HookReport[];
 	readonly rollback: Deployment | null;
+	/** Of a rollback: the paths that it has skipped, escaped for display. */
+	readonly left?: readonly string[];
 	/** Why the wait or the rollback could not be completed. */
 	readonly problem?: string;
 }
@@ -53,7 +57,7 @@ export const addDeployOptions = (command: Command): Command =>
 		.option('-m, --message <text>', 'describe the change in the log')
 		.option('--wait', 'wait for the hooks on all nodes, and fail if one fails')
 		.option('--timeout <duration>', 'how long --wait waits (default: 90s)', parseTimeout)
-		.option('--rollback-on-failure', 'like --wait, and undo the change after a failure');
+		.option('--rollback-on-failure', 'like --wait, and undo the change after a failure or an interruption');
 
 /** Prints to standard output, unless that is reserved for `--json`. */
 export const printText = ({json, terminal}: CommandContext, text: string | Buffer): void =>
@@ -68,11 +72,83 @@ const RESULT_TEXTS: Readonly<Record<HookReport['result'], string>> = {
 	timeout: 'no result in time',
 };
 
-const hasFailed = ({hooks, problem}: Pick<Deployment, 'hooks' | 'problem'>): boolean =>
-	problem !== undefined || hooks.some(({result}) => result === 'failed' || result === 'timeout');
+type HookOutcome = Pick<Deployment, 'hooks' | 'problem'>;
+
+const isFailure = ({result}: HookReport): boolean => result === 'failed' || result === 'timeout';
+const hasFailed = ({hooks, problem}: HookOutcome): boolean => problem !== undefined || hooks.some(isFailure);
+
+/** Prints and collects the selected reports as they arrive. An error or an interruption becomes the `problem`. */
+const waitForHooks = async (
+	context: CommandContext,
+	report: StatusReport,
+	request: ControlBody<'/v1/hook-results'>,
+	isSelected: (each: HookReport) => boolean = () => true,
+): Promise<HookOutcome> => {
+	const hooks: HookReport[] = [];
+	const nameNode = createNodeNamer(report);
+	try {
+		await runOperation(context, '/v1/hook-results', request, line => {
+			// Cast: only root can serve this socket.
+			const each = JSON.parse(line) as HookReport;
+			if (!isSelected(each)) return;
+			hooks.push({...each, node: nameNode(each.node)});
+			printText(
+				context,
+				`${[nameNode(each.node), each.hook, RESULT_TEXTS[each.result], each.problem].filter(Boolean).join(': ')}\n`,
+			);
+		});
+		return {hooks};
+	} catch (error) {
+		return {hooks, problem: describeCauses(error)};
+	}
+};
+
+/** Handles `--wait` if there is nothing to change: the hooks must have succeeded on the present content of a path. */
+export const checkPresentContent = async (
+	context: CommandContext,
+	report: StatusReport,
+	path: BytePath,
+	{rollbackOnFailure = false, wait = rollbackOnFailure, timeout: timeoutMs = DEFAULT_TIMEOUT_MS}: DeployFlags,
+): Promise<Deployment> =>
+	wait ? {...NO_DEPLOYMENT, ...(await waitForHooks(context, report, {path, timeoutMs}))} : NO_DEPLOYMENT;
+
+/** Names the paths that a reversal skips, on standard error. */
+export const printLeft = ({terminal}: CommandContext, paths: readonly BytePath[] = []): void => {
+	for (const path of paths)
+		terminal.err(`hfs_config: skipping ${displayPath(path)}: it conflicts with a later change\n`);
+};
+
+/** Commits a proposal, and prints how to undo it. Throws as `commitProposal`. */
+const commitAndPrint = async (
+	context: CommandContext,
+	report: StatusReport,
+	proposal: Proposal,
+	verb: string,
+	message?: string,
+): ReturnType<typeof commitProposal> => {
+	const unsaved = proposal.changes.find(
+		({path}) =>
+			proposal.current.get(path)?.kind === 'file' &&
+			proposal.current.get(path)!.size > (report.history?.fileLimitBytes ?? Infinity),
+	);
+	const obstacle =
+		unsaved &&
+		`the change cannot be undone, because ${displayPath(unsaved.path)} is larger than --history-file-limit`;
+	const outcome =
+		proposal.changes.length === 0 ? {conflicts: []} : await commitProposal(context, proposal, verb, message);
+	if (outcome.note !== undefined)
+		printText(
+			context,
+			`Committed ${formatCount(outcome.note.changes, 'change')}${obstacle === undefined ? `. To undo this, run: hfs_config undo ${outcome.note.id}` : `, but ${obstacle}.`}\n`,
+		);
+	return outcome;
+};
 
 /**
  * Commits a proposal, and handles `--wait` and `--rollback-on-failure`.
+ *
+ * With the latter, SIGINT and SIGTERM end only a wait for hooks. An interrupted commit would have an unknown outcome,
+ * and timeout(1) and CI runners send several signals, so no signal stops a commit or the rollback.
  * @throws HekafsError as `commitProposal` and `prepareRollback`.
  */
 export const deploy = async (
@@ -82,76 +158,87 @@ export const deploy = async (
 	verb: string,
 	flags: DeployFlags,
 ): Promise<Deployment> => {
-	if (proposal.changes.length === 0) return NO_DEPLOYMENT;
-	const {message, rollbackOnFailure = false, wait = rollbackOnFailure, timeout = DEFAULT_TIMEOUT_MS} = flags;
-	const unsaved = proposal.changes.find(
-		({path}) =>
-			proposal.current.get(path)?.kind === 'file' &&
-			proposal.current.get(path)!.size > (report.history?.fileLimitBytes ?? Infinity),
-	);
-	const obstacle =
-		unsaved &&
-		`the change cannot be undone, because ${displayPath(unsaved.path)} is larger than --history-file-limit`;
+	const path = proposal.top;
+	if (proposal.changes.length === 0) return checkPresentContent(context, report, path, flags);
+	const {
+		message,
+		rollbackOnFailure = false,
+		wait = rollbackOnFailure,
+		timeout: timeoutMs = DEFAULT_TIMEOUT_MS,
+	} = flags;
 	using saved = new UnpackDirectory();
 	const planRollback = rollbackOnFailure
-		? prepareRollback(context, report.mountpoint, proposal, saved)
+		? prepareRollback(report.mountpoint, proposal, saved, context.signal)
 		: undefined;
 	// A closed pipe or a lost SSH connection must not cancel the rollback.
 	using _hangups = ignoreEvent(process, 'SIGHUP');
 	using _output = ignoreEvent(process.stdout, 'error');
 	using _errors = ignoreEvent(process.stderr, 'error');
-	const {id, changes} = (await commitProposal(context, proposal, verb, message)).note!;
-	printText(
-		context,
-		`Committed ${formatCount(changes, 'change')}${obstacle === undefined ? `. To undo this, run: hfs_config undo ${id}` : `, but ${obstacle}.`}\n`,
-	);
-	const hooks: HookReport[] = [];
-	const nameNode = createNodeNamer(report);
+	let interruption = new AbortController();
+	const interrupt = (name: string): void => interruption.abort(new Error(`interrupted by ${name}`));
+	using _interrupts = planRollback && ignoreEvent(process, 'SIGINT', interrupt);
+	using _terminations = planRollback && ignoreEvent(process, 'SIGTERM', interrupt);
+	const interruptible = (): CommandContext => ({
+		...context,
+		signal: AbortSignal.any([context.signal, interruption.signal]),
+	});
+
+	const {id} = (await commitAndPrint(context, report, proposal, verb, message)).note!;
+	if (!wait) return {...NO_DEPLOYMENT, id};
+	const own = await waitForHooks(interruptible(), report, {
+		id,
+		path,
+		timeoutMs,
+		failsFast: rollbackOnFailure,
+	});
+	// `apply` also stands for the files that it has not changed. A rollback cannot help a hook that has failed on those.
+	const rest: HookOutcome =
+		proposal.conflicts === 'tree' && !hasFailed(own)
+			? await waitForHooks(interruptible(), report, {path, timeoutMs}, isFailure)
+			: {hooks: []};
+	const deployment = {id, ...own, ...rest, hooks: [...own.hooks, ...rest.hooks], rollback: null};
+	if (planRollback === undefined || (!hasFailed(own) && rest.problem === undefined)) return deployment;
+	printText(context, 'Rolling back.\n');
 	try {
-		if (wait)
-			await runOperation(
-				context,
-				'/v1/hook-results',
-				{id, timeoutMs: timeout, failsFast: rollbackOnFailure},
-				line => {
-					// Cast: only root can serve this socket.
-					const each = JSON.parse(line) as HookReport;
-					hooks.push({...each, node: nameNode(each.node)});
-					printText(
-						context,
-						`${[nameNode(each.node), each.hook, RESULT_TEXTS[each.result], each.problem].filter(Boolean).join(': ')}\n`,
-					);
-				},
-			);
-		if (planRollback === undefined || !hasFailed({hooks})) return {id, hooks, rollback: null};
-		printText(context, 'Rolling back.\n');
 		// The previous state was in use, so a validator must not prevent the return to it.
-		const undo = await planRollback(id);
+		const undo = await planRollback();
+		const {note, conflicts} = await commitAndPrint(context, report, undo, 'undo', `rollback of ${id}`);
+		const left = [...undo.left!, ...conflicts];
+		printLeft(context, left);
+		interruption = new AbortController();
+		const outcome = note && (await waitForHooks(interruptible(), report, {id: note.id, path, timeoutMs}));
 		return {
-			id,
-			hooks,
-			rollback: await deploy(context, report, undo, 'undo', {message: `rollback of ${id}`, wait, timeout}),
+			...deployment,
+			rollback: {...NO_DEPLOYMENT, id: note?.id ?? null, ...outcome, left: left.map(displayPath)},
 		};
 	} catch (error) {
-		return {id, hooks, rollback: null, problem: describeCauses(error)};
+		return {...deployment, problem: describeCauses(error)};
 	}
+};
+
+/** Says what has become of the change of a failed deployment. */
+const describeOutcome = ({id, rollback}: Deployment): string => {
+	if (id === null) return 'nothing was changed';
+	if (rollback === null) return 'the change stays in place';
+	const hooks = hasFailed(rollback) ? ', but its hooks have not all succeeded either' : '';
+	if (rollback.left?.length === 0) return `the change was rolled back${hooks}`;
+	const extent = rollback.id === null ? 'stays in place' : `was rolled back in part${hooks}`;
+	return `the change ${extent}. To revert the skipped paths too, run: hfs_config undo ${id} --force`;
 };
 
 /** Prints the JSON result, or the failure of a hook. Returns the exit code. */
 export const reportDeployment = (
 	context: CommandContext,
-	{changes}: Pick<Proposal, 'changes'>,
+	{changes, left}: Pick<Proposal, 'changes' | 'left'>,
 	deployment: Deployment,
 	more: object = {},
 ): ExitCode => {
 	if (context.json())
-		context.terminal.out(toJsonText({changes: changes.map(actionToJson), ...more, ...deployment}));
-	if (!hasFailed(deployment)) return EXIT.ok;
-	const {rollback, problem = 'not all hooks have succeeded'} = deployment;
-	const outcome =
-		rollback === null
-			? 'stays in place'
-			: `was rolled back${hasFailed(rollback) ? ', but its hooks have not all succeeded either' : ''}`;
-	context.terminal.err(`hfs_config: ${problem}; the change ${outcome}\n`);
+		context.terminal.out(
+			toJsonText({changes: changes.map(actionToJson), left: left?.map(displayPath), ...more, ...deployment}),
+		);
+	if (!hasFailed(deployment)) return left === undefined || left.length === 0 ? EXIT.ok : EXIT.degraded;
+	const {problem = 'not all hooks have succeeded'} = deployment;
+	context.terminal.err(`hfs_config: ${problem}; ${describeOutcome(deployment)}\n`);
 	return EXIT.failure;
 };

@@ -1,25 +1,36 @@
 /** Plans the reversal of one transaction, which leaves all other paths alone. */
 import {mkdirSync} from 'node:fs';
 import {join} from 'node:path';
+import {parseNodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedTree, type RestoreAction} from '../../store/backup/restore-plan.ts';
+import {addDigests} from '../../store/backup/restore.ts';
 import {type ScannedFile, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {utimensat} from '../../system/posix/attributes.ts';
-import {HekafsError} from '../../system/errors.ts';
+import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {AT_FDCWD, cstring, AT} from '../../system/posix/libc.ts';
 import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
-import {pathToBytes, listAncestors, toBytePath, getParentPath} from '../../system/util/byte-path.ts';
+import {
+	type BytePath,
+	pathToBytes,
+	listAncestors,
+	toBytePath,
+	getParentPath,
+} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {runOperation, type CommandContext} from '../context.ts';
 import {conflictError, type Proposal} from './commit.ts';
 import {parseLogLine} from './log.ts';
 import {formatInexact, fetchPastFiles} from './past-files.ts';
 import {planPastRestore} from './past-plan.ts';
+
+/** The history gives each change of a transaction up to two events, which are 1/1024 ms apart. */
+const CHANGE_MAX_MS = 2 / 1024;
 
 type LoggedChange = ReturnType<typeof parseLogLine>;
 
@@ -31,6 +42,63 @@ const isStillInPlace = ({operation, after}: LoggedChange, current: ScannedFile |
 	return current.kind === 'directory'
 		? (mode & S_IFMT) === S_IFDIR
 		: current.size === size && Number(current.mtime.sec) === mtimeSec && current.mtime.nsec === mtimeNsec;
+};
+
+/** A directory that stands for the root, and some of its entries. */
+interface ScannedTree {
+	readonly root: string;
+	readonly entries: TreeScan;
+}
+
+/** Whether two trees have the same type, owner, mode and content at a path, or both lack it. Times do not count. */
+const isSameIn = (
+	path: BytePath,
+	trees: readonly [ScannedTree, ScannedTree],
+	signal: AbortSignal,
+): boolean => {
+	const [a, b] = trees.map(({entries}) => entries.get(path));
+	if (a === undefined || b === undefined) return a === b;
+	if (a.kind !== b.kind || a.mode !== b.mode || a.uid !== b.uid || a.gid !== b.gid) return false;
+	if (a.kind === 'directory') return true;
+	const digest = ({root}: ScannedTree): string =>
+		addDigests(root, new Map([[path, a]]), () => true, signal, false).get(path)!.digest;
+	try {
+		return a.size === b.size && digest(trees[0]) === digest(trees[1]);
+	} catch (error) {
+		// Another writer has just removed or replaced the file.
+		if (getErrorCode(error) === 'HEKAFS_REFUSED') return false;
+		throw error;
+	}
+};
+
+/**
+ * Omits from a reversal the conflicting paths, the directories that would not be empty, and the entries that would have
+ * no directory.
+ * @param current Includes the entries of the directories to remove.
+ */
+const omitConflicts = (
+	all: readonly RestoreAction[],
+	current: TreeScan,
+	isConflict: (path: BytePath) => boolean,
+): {readonly changes: readonly RestoreAction[]; readonly left: readonly BytePath[]} => {
+	const left = new Set([...new Set(all.map(({path}) => path))].filter(isConflict));
+	const removed = new Set(
+		all.flatMap(({what, path}) => (what === 'remove' && !left.has(path) ? [path] : [])),
+	);
+	for (const path of current.keys())
+		if (!removed.has(path)) for (const each of listAncestors(path)) if (removed.has(each)) left.add(each);
+	const directories = new Set([...current].flatMap(([path, {kind}]) => (kind === 'directory' ? [path] : [])));
+	// A plan creates a directory before its entries.
+	for (const {path, kind} of all.filter(({what}) => what === 'make' || what === 'replace'))
+		if (!directories.has(getParentPath(path))) left.add(path);
+		else if (kind === 'directory' && !left.has(path)) directories.add(path);
+	return {changes: all.filter(({path}) => !left.has(path)), left: [...left].sort()};
+};
+
+/** A hard link that a reversal omits must not be rewritten together with its former file. */
+const omitPaths = (tree: TreeScan, paths: readonly BytePath[]): TreeScan => {
+	const omitted = new Set(paths);
+	return new Map([...tree].filter(([path]) => !omitted.has(path)));
 };
 
 /** Returns a transaction's note, and its changes by their displayed path. */
@@ -47,27 +115,61 @@ const fetchLogged = async (context: CommandContext, id: string) => {
 			`the log ${note ? 'lacks a part of the' : 'has no'} change with the ID ${id}`,
 			{remedy: 'Find the ID with `hfs_config log`, or run: hfs_config restore PATH --at TIME'},
 		);
-	const requireInPlace = async (changes: readonly RestoreAction[], current: TreeScan): Promise<void> => {
-		const changed = [...new Set(changes.map(({path}) => path))].filter(
-			path => !isStillInPlace(logged.get(displayPath(path))!, current.get(path)),
+	return {note, logged};
+};
+
+/**
+ * Lists the paths that differ from what a transaction has left. If only an mtime differs, the history decides.
+ * @param top The path for the history, which contains all paths.
+ */
+const listChangedSince = async (
+	context: CommandContext,
+	{note, logged}: Awaited<ReturnType<typeof fetchLogged>>,
+	top: string,
+	paths: readonly BytePath[],
+	current: ScannedTree,
+): Promise<readonly BytePath[]> => {
+	const isAsLogged = (path: BytePath, {entries}: ScannedTree): boolean =>
+		isStillInPlace(logged.get(displayPath(path))!, entries.get(path));
+	const changed = paths.filter(path => !isAsLogged(path, current));
+	const mayBeEqual = (path: BytePath): boolean =>
+		current.entries.has(path) &&
+		current.entries.get(path)!.size === logged.get(displayPath(path))!.after?.size;
+	if (!changed.some(mayBeEqual)) return changed;
+	const {node, time} = [...logged.values()][0]!;
+	try {
+		// The log has the time of one node's clock, which only hekafsd can relate to the history.
+		using before = await fetchPastFiles(context, {
+			path: top,
+			at: {timeMs: Date.parse(time), node: parseNodeUuid(node)!},
+		});
+		const timeMs = Math.ceil(before.timeMs + note.changes * CHANGE_MAX_MS) + 1;
+		using after = await fetchPastFiles(context, {path: top, at: {timeMs}});
+		const committed = {
+			root: after.directory,
+			entries: await scanTree(after.directory, {signal: context.signal}),
+		};
+		return changed.filter(
+			path => !isAsLogged(path, committed) || !isSameIn(path, [committed, current], context.signal),
 		);
-		if (changed.length > 0) throw await conflictError(context, changed, id);
-	};
-	return {note, logged, requireInPlace};
+	} catch (error) {
+		if (getErrorCode(error) === 'HEKAFS_REFUSED') return changed;
+		throw error;
+	}
 };
 
 /**
  * Copies the entries that a proposal changes, so that its rollback depends on no gap or limit of the history.
  * @param root The mount point.
- * @returns A function that plans the rollback of the committed transaction, and throws as `planUndo`.
+ * @returns A function that plans the rollback of the committed proposal, and throws as `scanTree`.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be copied.
  */
 export const prepareRollback = (
-	context: CommandContext,
 	root: string,
 	proposal: Proposal,
 	{tree: source}: UnpackDirectory,
-): ((id: string) => Promise<Proposal>) => {
+	signal: AbortSignal,
+): (() => Promise<Proposal>) => {
 	const paths = new Set(proposal.changes.map(({path}) => path));
 	const select = (scan: TreeScan, digest: string): DigestedTree =>
 		new Map([...scan].flatMap(([path, entry]) => (paths.has(path) ? [[path, {...entry, digest}]] : [])));
@@ -93,33 +195,74 @@ export const prepareRollback = (
 				remedy: 'Nothing was changed. Check that TMPDIR (default /var/tmp) has space, and try again.',
 			});
 		}
-	return async id => {
+	return async () => {
 		const scanned = new Set([...paths].flatMap(path => [path, ...listAncestors(path)]));
-		const current = await scanTree(root, {signal: context.signal, includes: path => scanned.has(path)});
-		const {changes} = planRestore(proposed, select(current, 'after'), true);
-		await (await fetchLogged(context, id)).requireInPlace(changes, current);
-		return {top: proposal.top, changes, source, proposed, current, times: 'files', conflicts: 'paths'};
+		const isNew = (directory: BytePath): boolean =>
+			paths.has(directory) && proposed.get(directory)?.kind !== 'directory';
+		const includes = (path: BytePath): boolean => scanned.has(path) || isNew(getParentPath(path));
+		const current = await scanTree(root, {signal, includes});
+		const known = [
+			{root: proposal.source, entries: await scanTree(proposal.source, {signal, includes})},
+			{root: source, entries: proposed},
+		];
+		const {changes, left} = omitConflicts(
+			planRestore(proposed, select(current, 'after'), true).changes,
+			current,
+			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}], signal)),
+		);
+		return {
+			top: proposal.top,
+			changes,
+			left,
+			source,
+			proposed: omitPaths(proposed, left),
+			current,
+			times: 'files',
+			conflicts: 'skip',
+		};
 	};
 };
 
 /**
  * Returns the changes that bring the paths of a transaction back to their state before it. Disposal removes the files.
- * @throws HekafsError HEKAFS_CONFLICT if one of them has changed since; HEKAFS_REFUSED if the log or the history lacks
- *   a part; as `fetchPastFiles`.
+ * @param force Whether to discard later changes of these paths, and new entries of the directories to remove.
+ * @throws HekafsError HEKAFS_CONFLICT if all changes conflict with later ones; HEKAFS_REFUSED if the log or the history
+ *   lacks a part; as `fetchPastFiles`.
  */
 export const planUndo = async (
 	context: CommandContext,
 	report: StatusReport,
 	id: string,
+	force: boolean,
 ): Promise<Proposal & Disposable> => {
-	const {note, logged, requireInPlace} = await fetchLogged(context, id);
+	const {note, logged} = await fetchLogged(context, id);
 	const top = listAncestors(toBytePath(Buffer.from(note.top))).find(each => logged.has(displayPath(each)));
 	const path = top === undefined ? note.top || '.' : pathToBytes(top).toString();
 	const files = await fetchPastFiles(context, {path, at: {timeMs: note.beforeMs}});
 	try {
 		const {changes: all, past, scan, inexact} = await planPastRestore(files, report, context.signal);
-		const changes = all.filter(change => logged.has(displayPath(change.path)));
-		await requireInPlace(changes, scan);
+		const own = all.filter(change => logged.has(displayPath(change.path)));
+		const paths = new Set(own.map(change => change.path));
+		const parents = new Set([...paths].flatMap(listAncestors));
+		const isNeeded = ({what, path}: RestoreAction): boolean =>
+			paths.has(path) ||
+			(what === 'make' && parents.has(path)) ||
+			(what === 'remove' &&
+				listAncestors(path).some(each => paths.has(each) && past.get(each)?.kind !== 'directory'));
+		const current = {root: report.mountpoint, entries: scan};
+		const changed = new Set(
+			force ? [] : await listChangedSince(context, {note, logged}, path, [...paths], current),
+		);
+		const {changes, left} = omitConflicts(force ? all.filter(isNeeded) : own, scan, each =>
+			changed.has(each),
+		);
+		if (changes.length === 0 && left.length > 0)
+			throw await conflictError(
+				context,
+				left,
+				id,
+				force ? undefined : 'To discard these changes, add --force.',
+			);
 		const doubts = inexact.filter(each => each.path === null || logged.has(each.path));
 		if (doubts.length > 0)
 			throw new HekafsError(
@@ -129,12 +272,15 @@ export const planUndo = async (
 					remedy: `Nothing was changed. See: hfs_config restore ${quoteWord(join(report.mountpoint, path))} --at ${new Date(note.beforeMs).toISOString()} --inexact --dry-run`,
 				},
 			);
-		// A hard link that has changed since must not be rewritten together with its former file.
-		const proposed = new Map(past);
-		for (const change of all) if (!logged.has(displayPath(change.path))) proposed.delete(change.path);
+		const made = new Set(changes.map(change => change.path));
+		const proposed = omitPaths(
+			past,
+			all.flatMap(change => (made.has(change.path) ? [] : [change.path])),
+		);
 		return {
 			top: files.path,
 			changes,
+			left,
 			source: files.directory,
 			proposed,
 			current: scan,

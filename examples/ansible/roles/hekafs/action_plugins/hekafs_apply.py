@@ -59,5 +59,6 @@ class ActionModule(ActionBase):
         # A failed hook gives both a report and an exit code.
         if outcome['rc'] == 0 or outcome['stdout'].strip():
             result.update(json.loads(outcome['stdout']))
-        changed = bool(result.get('changes')) and not result.get('rollback')
+        rollback = result.get('rollback')
+        changed = bool(result.get('changes')) and (not rollback or bool(rollback.get('left')))
         return {**result, 'changed': changed, 'failed': outcome['rc'] != 0, 'rc': outcome['rc'], 'msg': outcome['stderr']}
