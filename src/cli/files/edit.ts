@@ -26,6 +26,7 @@ import {
 	listAncestors,
 } from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
 import {createPainter, ignoreEvent} from '../terminal.ts';
 import {planApply, wrongTypeError, scanTarget} from './apply-plan.ts';
@@ -34,7 +35,7 @@ import {
 	type DeployFlags,
 	addDeployOptions,
 	reportDeployment,
-	NO_DEPLOYMENT,
+	checkPresentContent,
 	printText,
 	deploy,
 } from './deploy.ts';
@@ -58,6 +59,12 @@ const readBase = async (root: string, paths: readonly BytePath[], signal: AbortS
 	}
 	return {current, contents};
 };
+
+const findCommonTop = (paths: readonly BytePath[]): BytePath =>
+	[...listParents(paths[0]!), paths[0]!].findLast(each => paths.every(path => isWithin(path, each)))!;
+
+/** An editor that exits sooner, and has written no file, may have passed the files to another process. */
+const EDITING_MIN_MS = 3000;
 
 /** The variables may contain options, so a shell runs the editor, as in git(1). */
 const runEditor = async (files: readonly string[]): Promise<void> => {
@@ -113,7 +120,8 @@ const edit = async (
 	flags: DeployFlags,
 ): Promise<ExitCode> => {
 	const {signal, terminal} = context;
-	const root = (await requireWritable(context, 'edit')).mountpoint;
+	const initial = await requireWritable(context, 'edit');
+	const root = initial.mountpoint;
 	const resolved = await Promise.all(
 		given.map(async each => toRootRelativePath(await resolvePathArgument(context, each), root)),
 	);
@@ -127,6 +135,30 @@ const edit = async (
 			path => existsSync(locate(path)) && !readFileSync(locate(path)).equals(base.contents.get(path)!),
 		);
 	let isSaved = false as boolean;
+	let mayBeOpen = false as boolean;
+	const readStamps = (): string =>
+		paths
+			.map(path => statSync(locate(path), {throwIfNoEntry: false}))
+			.map(stats => `${stats?.ino} ${stats?.ctimeMs}`)
+			.join();
+	const waitForEditor = async (): Promise<void> => {
+		const [stamps, startMs] = [readStamps(), realClock.now()];
+		await runEditor(paths.map(locate));
+		if (realClock.now() - startMs >= EDITING_MIN_MS || readStamps() !== stamps || listEdited().length > 0)
+			return;
+		mayBeOpen = true;
+		const problem = 'the editor has returned at once';
+		if (
+			(await terminal.ask(
+				`hfs_config: ${problem}. If it is still open, save the files. Then press Enter. `,
+				signal,
+			)) === undefined
+		)
+			throw new HekafsError('HEKAFS_PROGRAM_FAILED', problem, {
+				remedy: "Nothing was changed. Set VISUAL to a command that waits, such as 'code --wait'.",
+			});
+		mayBeOpen = false;
+	};
 	const commit = async (edited: readonly BytePath[]): Promise<ExitCode> => {
 		const unmerged = edited.find(path => /^<{7} yours$/m.test(readFileSync(locate(path), 'latin1')));
 		if (unmerged !== undefined)
@@ -145,12 +177,9 @@ const edit = async (
 			includes: each => edited.some(path => isWithin(path, each)),
 		});
 		using copies = new UnpackDirectory();
-		const top = [...listParents(edited[0]!), edited[0]!].findLast(each =>
-			edited.every(path => isWithin(path, each)),
-		)!;
 		const proposal: Proposal = {
 			...planApply({directory, top: '', entries}, {root, current}, {}, copies, signal),
-			top,
+			top: findCommonTop(edited),
 			conflicts: 'paths',
 		};
 		await requireAccepted(context, report, proposal);
@@ -165,7 +194,7 @@ const edit = async (
 			writeFileSync(locate(path), content, {mode: ((base.current.get(path)?.mode ?? 0o666) & 0o777) | 0o600});
 		}
 		for (;;) {
-			await runEditor(paths.map(locate));
+			await waitForEditor();
 			if (listEdited().length === 0) break;
 			const code = await commit(listEdited()).catch(async (error: unknown) => offerRetry(context, error));
 			if (code !== undefined) return code;
@@ -174,12 +203,16 @@ const edit = async (
 			base = next;
 		}
 		printText(context, 'Nothing was changed.\n');
-		return reportDeployment(context, {changes: []}, NO_DEPLOYMENT);
+		return reportDeployment(
+			context,
+			{changes: []},
+			await checkPresentContent(context, initial, findCommonTop(paths), flags),
+		);
 	} finally {
 		// An editor that has crashed may have left the work in a swap file.
 		const {size} = new Set(paths.flatMap(path => [path, ...listAncestors(path)]));
 		const hasWork = (): boolean =>
-			listEdited().length > 0 || readdirSync(directory, {recursive: true}).length > size;
+			mayBeOpen || listEdited().length > 0 || readdirSync(directory, {recursive: true}).length > size;
 		if (isSaved || !hasWork()) rmSync(directory, {recursive: true});
 		else terminal.err(`hfs_config: your copies are in ${directory}\n`);
 	}

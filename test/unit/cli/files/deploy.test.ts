@@ -1,0 +1,213 @@
+/** Runs `hfs_config apply`, `edit` and `undo` against a stub daemon that commits to a local directory. */
+import {type ChildProcess, execFile, execFileSync} from 'node:child_process';
+import * as fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {fileURLToPath} from 'node:url';
+import ava, {type ExecutionContext} from 'ava';
+import {type ControlRequest} from '../../../../src/cluster/api/control-endpoints.ts';
+import {type HookReport} from '../../../../src/cluster/hook-reports.ts';
+import {NODE_A, recordingControl, REPORT, startNode} from '../../../support/http-node.ts';
+
+const test = ava.serial;
+const PROGRAM = fileURLToPath(new URL('../../../../bin/hfs-config.js', import.meta.url));
+const COMMIT_MS = 1000;
+/** `--owner` lets any user run these tests. */
+const APPLY = 'apply src p --yes --owner --delete';
+const RELEASE = 'cd src; echo new | tee a b >c; rm gone; mkdir d; echo new >d/f';
+const BEFORE = 'a:old\nb:old\nc:old\ngone:old\n';
+
+/** Returns the entries of a tree, as the history would. */
+const readTree = (root: string) =>
+	['', ...fs.readdirSync(root, {recursive: true, encoding: 'utf8'}).sort()].map(path => {
+		const stats = fs.lstatSync(join(root, path), {bigint: true});
+		const {mode, uid, gid, size} = fs.lstatSync(join(root, path));
+		const mtime = {mtimeSec: Number(stats.mtimeNs / 10n ** 9n), mtimeNsec: Number(stats.mtimeNs % 10n ** 9n)};
+		const piece = stats.isFile() ? fs.readFileSync(join(root, path), 'base64') : '';
+		return {path, inode: path, attributes: {mode, uid, gid, size, ...mtime}, xattrs: [], piece};
+	});
+
+/** Starts a daemon whose directory `mnt/p` equals `src`. The IDs of its transactions count from 1. */
+const start = async (t: ExecutionContext) => {
+	const cwd = fs.mkdtempSync(join(tmpdir(), 'hekafs-deploy-'));
+	const root = join(cwd, 'mnt');
+	const sh = (script: string): string => execFileSync('sh', ['-ec', script], {cwd, encoding: 'utf8'});
+	sh('mkdir mnt src; (cd src; echo old | tee a b c >gone); cp -a src mnt/p');
+	const commits: Array<
+		{request: ControlRequest<'/v1/commit'>} & Record<'before' | 'after', ReturnType<typeof readTree>>
+	> = [];
+	const stub = {
+		child: undefined as ChildProcess | undefined,
+		onCommit: (): unknown => undefined,
+		/** Undefined is no result. The ID is undefined for the present content. */
+		getResult: (_id: string | undefined): HookReport['result'] | undefined => 'ok',
+	};
+	const createNote = (id: number) => ({
+		id: String(id),
+		verb: 'apply',
+		top: 'p',
+		author: '',
+		message: '',
+		changes: commits[id - 1]!.request.changes.length,
+		beforeMs: COMMIT_MS - 1,
+	});
+	const node = await startNode({
+		report: () => ({...REPORT, mountpoint: root}),
+		control: {
+			...recordingControl([]),
+			async commit(request, {line}) {
+				const before = readTree(root);
+				for (const {what, path} of request.changes.toReversed())
+					if (what === 'remove') fs.rmSync(join(root, path), {recursive: true});
+				for (const {what, path} of request.changes)
+					if (what === 'write') fs.cpSync(join(request.source, path), join(root, path), {recursive: true});
+				commits.push({request, before, after: readTree(root)});
+				await stub.onCommit();
+				line(JSON.stringify({note: createNote(commits.length)}));
+				return {text: ''};
+			},
+			async log({transaction: id}, {line}) {
+				const commit = commits[Number(id) - 1];
+				for (const {what, path} of commit?.request.changes ?? []) {
+					const after = commit!.after.find(each => each.path === path)?.attributes;
+					const operation = what === 'remove' ? 'unlink' : 'create';
+					const time = new Date(COMMIT_MS).toISOString();
+					line(
+						JSON.stringify({
+							kind: 'record',
+							node: NODE_A,
+							time,
+							operation,
+							path,
+							after,
+							transaction: createNote(Number(id)),
+						}),
+					);
+				}
+				return Promise.resolve({text: ''});
+			},
+			async pastTree({path, at}, {line}) {
+				const isAfter = 'timeMs' in at && at.timeMs > COMMIT_MS;
+				for (const {piece, ...entry} of commits[0]![isAfter ? 'after' : 'before']) {
+					line(JSON.stringify({kind: 'entry', ...entry}));
+					if (piece !== '') line(JSON.stringify({kind: 'content', piece}));
+				}
+				line(JSON.stringify({kind: 'summary', path, timeMs: COMMIT_MS, gaps: [], isRepeated: false}));
+				return Promise.resolve({text: ''});
+			},
+		},
+		deployments: {
+			getHookResults: () => ({isComplete: true, results: []}),
+			getHookState: () => ({isComplete: true, results: []}),
+			async awaitHooks({id}, {line, signal}) {
+				const result = stub.getResult(id);
+				if (result === undefined) await new Promise(resolve => signal.addEventListener('abort', resolve));
+				else line(JSON.stringify({node: NODE_A, hook: 'h', result, problem: null}));
+				return {text: ''};
+			},
+		},
+	});
+	t.teardown(async () => {
+		await node[Symbol.asyncDispose]();
+		fs.rmSync(cwd, {recursive: true});
+	});
+	/** Checks the exit code, and returns all output. */
+	const hfs = async (args: string, exitCode: number, env = {}): Promise<string> =>
+		new Promise(resolve => {
+			const child = execFile(
+				process.execPath,
+				[PROGRAM, '--socket', node.socketPath, ...args.split(' ')],
+				{cwd, env: {...process.env, TMPDIR: cwd, ...env}, timeout: 50_000, killSignal: 'SIGKILL'},
+				(_error, out, err) => {
+					t.is(child.exitCode, exitCode, out + err);
+					resolve(out + err);
+				},
+			);
+			stub.child = child;
+		});
+	return {sh, hfs, stub, commits, list: () => sh('cd mnt/p; grep -r . | LC_ALL=C sort')};
+};
+
+test('--wait fails until the hooks have succeeded on the present content, without a rollback', async t => {
+	const {sh, hfs, stub, commits} = await start(t);
+	t.regex(await hfs(`${APPLY} --wait`, 0), /^Nothing to change.*\nalpha: h: ok\n$/);
+	stub.getResult = id => (id === undefined ? 'failed' : 'none');
+	t.regex(await hfs(`${APPLY} --wait`, 1), /h: failed\n.*nothing was changed/);
+	await hfs('edit p/a --wait', 1, {VISUAL: 'sed -i s/x/y/'});
+	await hfs(`${APPLY} --wait --dry-run`, 0);
+	sh('echo new >src/README');
+	t.regex(await hfs(`${APPLY} --rollback-on-failure`, 1), /h: failed\n.*stays in place/);
+	t.is(commits.length, 1);
+});
+
+for (const signal of ['SIGINT', 'SIGTERM'] as const)
+	test(`${signal} during the wait causes a rollback`, async t => {
+		const {sh, hfs, stub, list} = await start(t);
+		sh(RELEASE);
+		stub.getResult = id => (id === '1' ? void stub.child!.kill(signal) : 'ok');
+		t.regex(
+			await hfs(`${APPLY} --rollback-on-failure`, 1),
+			new RegExp(`h: ok\n.*interrupted by ${signal}; the change was rolled back\n`),
+		);
+		t.is(list(), BEFORE);
+	});
+
+test('signals stop neither the commit nor the rollback', async t => {
+	const {sh, hfs, stub, list} = await start(t);
+	sh(RELEASE);
+	stub.onCommit = () => stub.child!.kill('SIGTERM');
+	stub.getResult = id => (id === '1' ? undefined : 'ok');
+	t.regex(await hfs(`${APPLY} --rollback-on-failure`, 1), /the change was rolled back/);
+	t.is(list(), BEFORE);
+});
+
+/** `a` has its content under another mtime, `b` another content of the same size, and `d` a further file. */
+const INTERFERE = 'cd mnt/p; touch -d @1 a; echo NEW >b; echo status >d/added';
+const PARTLY_REVERTED = 'a:old\nb:NEW\nc:old\nd/added:status\ngone:old\n';
+const SKIPPED = /^(?!.*skipping p\/a).*skipping p\/b: [^\n]*\n[^\n]*skipping p\/d: /s;
+
+test('a rollback reverts everything that does not conflict, and names the rest', async t => {
+	const {sh, hfs, stub, list} = await start(t);
+	sh(RELEASE);
+	stub.getResult = id => {
+		if (id !== '1') return 'ok';
+		sh(INTERFERE);
+		return 'failed';
+	};
+	const output = await hfs(`${APPLY} --rollback-on-failure`, 1);
+	t.regex(output, SKIPPED);
+	t.regex(output, /rolled back in part.*undo 1 --force/);
+	t.is(list(), PARTLY_REVERTED);
+});
+
+test('undo reverts everything that does not conflict, and the rest with --force', async t => {
+	const {sh, hfs, list} = await start(t);
+	sh(RELEASE);
+	await hfs(APPLY, 0);
+	sh(INTERFERE);
+	t.regex(await hfs('undo 1 --yes', 3), SKIPPED);
+	t.is(list(), PARTLY_REVERTED);
+	t.regex(await hfs('undo 1 --yes', 6), /p\/b, p\/d changed since 1\n.*--force/);
+	sh('echo other >mnt/p/other');
+	await hfs('undo 1 --yes --force', 0);
+	t.is(list(), `${BEFORE}other:other\n`);
+});
+
+test('undo skips a file whose directory is gone, and --force creates the directory', async t => {
+	const {sh, hfs, list} = await start(t);
+	sh('mkdir src/e mnt/p/e; echo old >mnt/p/e/f; echo new >src/a');
+	await hfs(APPLY, 0);
+	sh('rmdir mnt/p/e');
+	t.regex(await hfs('undo 1 --yes', 3), /skipping p\/e\/f: /);
+	t.is(list(), BEFORE);
+	await hfs('undo 1 --yes --force', 0);
+	t.is(sh('cat mnt/p/e/f'), 'old\n');
+});
+
+test('edit keeps the copies if the editor returns at once', async t => {
+	const {sh, hfs} = await start(t);
+	await hfs('edit p/a', 0, {VISUAL: 'sed -i s/x/y/'});
+	t.notRegex(sh('ls'), /hekafs-edit/);
+	t.regex(await hfs('edit p/a', 1, {VISUAL: 'true'}), /your copies are in [^]*returned at once/);
+	t.is(sh('cat hekafs-edit-*/p/a'), 'old\n');
+});
