@@ -196,6 +196,12 @@ soakTest(
 			t.notRegex(stdout, /PRIVATE KEY/);
 			await waitForCertificate(number);
 		}
+		const repeated = await runHfsConfig(h1, 'apply', '/srv/proxy', 'proxy', '--wait');
+		t.deepEqual(repeated.match(/^h\d: .*/gm)?.sort(), [
+			'h1: no hook matches',
+			'h2: haproxy: ok',
+			'h3: haproxy: ok',
+		]);
 		for (const host of [h2, h3]) t.is((await host.readFile('/run/hook-runs')).length, ROTATIONS + 1);
 
 		const {exitCode, stdout, stderr} = await deploy(99, `${HAPROXY_CONFIG} default_backend missing\n`);

@@ -94,9 +94,11 @@ nativeTest(
 		);
 		await sh(`echo later | tee first/other >mnt/deep/p/other; hfs ${/undo \w{12}/.exec(output)![0]} --yes`);
 		await sh('diff -r --no-dereference first mnt/deep/p');
-		await sh('rm first/other mnt/deep/p/other; echo later | tee first/a >mnt/deep/p/a');
-		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a changed since/);
-		await sh('diff -r --no-dereference first mnt/deep/p');
+		await sh('rm mnt/deep/p/other; cd mnt/deep/p; echo ONE >a; touch d/f d/added');
+		t.regex(await sh(`hfs undo ${first.id} --yes`, 3), /skipping deep\/p\/a: /);
+		t.is(await sh('cd mnt/deep/p; cat a; find . | LC_ALL=C sort'), 'ONE\n.\n./a\n./d\n./d/added\n');
+		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a, .* changed since[^]*--force/);
+		await sh(`hfs undo ${first.id} --yes --force; test ! -e mnt/deep`);
 	},
 );
 
@@ -198,6 +200,20 @@ soakTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in t
 		hooks: [{result: 'failed'}],
 		rollback: {hooks: [{result: 'ok'}]},
 	});
+	t.is(await sh('cat mnt/p/action'), 'true\n');
+	await sh(`${apply('false')} --wait`, 1);
+	t.regex(await sh('hfs apply src p --wait', 1), /^Nothing to change.*\n.*reload: failed/);
+	await sh(`${apply('true')} --wait`);
+	t.regex(await sh('hfs apply src p --wait'), /^Nothing to change.*\n.*reload: ok$/m);
+	// The hook interrupts the wait.
+	const interrupt = `'kill -TERM $(cat ${daemon.directory}/apply.pid)'`;
+	t.regex(
+		await sh(
+			`echo ${interrupt} >src/action; echo $$ >apply.pid; exec hfs apply src p --yes --rollback-on-failure`,
+			1,
+		),
+		/interrupted by SIGTERM; the change was rolled back$/m,
+	);
 	t.is(await sh('cat mnt/p/action'), 'true\n');
 	// The history cannot restore a file of this size, and the reader of the output ends early.
 	await sh('mkdir -m 700 mnt/p/d; head -c 20M /dev/zero >mnt/p/d/large; ln -s d mnt/p/link; touch src/d');
