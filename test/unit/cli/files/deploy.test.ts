@@ -112,19 +112,18 @@ const start = async (t: ExecutionContext) => {
 		fs.rmSync(cwd, {recursive: true});
 	});
 	/** Checks the exit code, and returns all output. */
-	const hfs = async (args: string, exitCode: number, env = {}): Promise<string> =>
-		new Promise(resolve => {
-			const child = execFile(
+	const hfs = async (args: string, exitCode: number, env = {}): Promise<string> => {
+		const output = await new Promise<string>(resolve => {
+			stub.child = execFile(
 				process.execPath,
 				[PROGRAM, '--socket', node.socketPath, ...args.split(' ')],
 				{cwd, env: {...process.env, TMPDIR: cwd, ...env}, timeout: 50_000, killSignal: 'SIGKILL'},
-				(_error, out, err) => {
-					t.is(child.exitCode, exitCode, out + err);
-					resolve(out + err);
-				},
+				(_error, out, err) => resolve(out + err),
 			);
-			stub.child = child;
 		});
+		t.is(stub.child!.exitCode, exitCode, output);
+		return output;
+	};
 	return {sh, hfs, stub, commits, list: () => sh('cd mnt/p; grep -r . | LC_ALL=C sort')};
 };
 
