@@ -46,6 +46,10 @@ nativeTest(NEEDS, 'erases a secret from the history, the quarantine and the mirr
 		history: [{path: 'keys/leaked.pem', versions: 2}],
 		present: ['keys/leaked.pem'],
 	});
+	await h1.shell(`cd ${ROOT}; ln -s keys/leaked.pem live.pem; rm live.pem`);
+	const linked = await h1.hfs(['purge', 'live.pem', '--dry-run']);
+	t.is(linked.exitCode, 3, linked.stdout + linked.stderr);
+	t.regex(linked.stdout, /^Not reached: \S+\/keys\/leaked.pem, behind the symbolic link live.pem$/m);
 	t.regex(await findText(h1, 'OPSECRET'), /history.*\.data/);
 
 	t.regex(

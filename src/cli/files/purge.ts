@@ -56,7 +56,8 @@ export const registerPurge: RegisterCommand = (program, context) => {
 		.addHelpText(
 			'after',
 			`
-This cannot be undone. The exit code is 3 if a copy or a node was not reached.
+This cannot be undone. The exit code is 3 if a copy, a node or the target of a
+symbolic link was not reached.
 
 Example: erase a key that was removed
   hfs_config purge keys/leaked.pem`,

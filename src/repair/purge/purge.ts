@@ -8,7 +8,7 @@ import {ControllerState} from '../../heal/controller-state.ts';
 import {isOldArchive} from '../../store/history/checkpoint.ts';
 import {HISTORY_DIRECTORY, type RecordedPurge, toMtimeMs} from '../../store/history/events.ts';
 import {type HistoryView, EXACT_WAIT_MS, History} from '../../store/history/history.ts';
-import {selectPurged, type PurgeSelection} from '../../store/history/purge.ts';
+import {listLinkTargets, selectPurged, type PurgeSelection} from '../../store/history/purge.ts';
 import {type Timelines} from '../../store/history/timelines.ts';
 import {Journal} from '../../store/journal/journal.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -155,6 +155,12 @@ export class Purger {
 						`Remove or replace it, then run: hfs_config purge ${quoteWord(join(mountpoint, path))}`,
 					),
 				),
+			...listLinkTargets(timelines, order, toBytePath(Buffer.from(mountpoint))).map(({link, target}) =>
+				unreached(
+					`${displayPath(target)}, behind the symbolic link ${displayPath(link)}`,
+					`Links are not followed. Remove or replace it, then run hfs_config purge with its real path below ${mountpoint}.`,
+				),
+			),
 		];
 		for (const item of await quarantine.list()) {
 			const {id, path} = item;

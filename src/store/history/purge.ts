@@ -1,5 +1,6 @@
 /** Selects and erases the past contents of a path, under all names that its files have had. Pure. */
-import {isWithin, type BytePath, joinPath, splitNames} from '../../system/util/byte-path.ts';
+import {posix} from 'node:path';
+import {assumeBytePath, isWithin, type BytePath, joinPath, splitNames} from '../../system/util/byte-path.ts';
 import {type RecordedPurge, type InodeId, ROOT_INODE, PRUNED_ENTRY} from './events.ts';
 import {
 	type InodeVersion,
@@ -80,10 +81,25 @@ const isDraftName = (name: BytePath, base: BytePath): boolean =>
 	[`${base}.new`, `${base}.tmp`, `${base}~`, `#${base}#`].includes(name) ||
 	name.slice(0, -1) === `${base.startsWith('.') ? '' : '.'}${base}.sw`;
 
-/** Returns the files that were at or below a path, each with the time at which it last left the path for another one. */
-const selectFiles = (root: HistoricFile, {path, timeMs}: RecordedPurge): Map<HistoricFile, number> => {
+/**
+ * Returns the files that were at or below a path, each with the time at which it last left the path for another one.
+ * @param onSymlink Called for each symbolic link above, at or below the path. `destination` is its target, followed by
+ *   the rest of the path.
+ */
+const selectFiles = (
+	root: HistoricFile,
+	{path, timeMs}: RecordedPurge,
+	onSymlink?: (link: BytePath, destination: string) => void,
+): Map<HistoricFile, number> => {
 	const selected = new Map<HistoricFile, number>();
-	const visit = (file: HistoricFile, untilMs: number, [next, ...rest]: readonly BytePath[]): void => {
+	const visit = (
+		file: HistoricFile,
+		at: BytePath,
+		untilMs: number,
+		[next, ...rest]: readonly BytePath[],
+	): void => {
+		for (const {target} of file.versions)
+			if (target !== undefined) onSymlink?.(at, posix.join(target, next ?? '', ...rest));
 		if (next === undefined && untilMs <= (selected.get(file) ?? 0)) return;
 		if (next === undefined) selected.set(file, untilMs);
 		for (const link of file.entries) {
@@ -92,10 +108,10 @@ const selectFiles = (root: HistoricFile, {path, timeMs}: RecordedPurge): Map<His
 			if (link.fromMs >= untilMs || !isMatch) continue;
 			// A removed file can still be written through a descriptor.
 			const isMoved = link.file.links.some(other => other.untilMs > link.untilMs);
-			visit(link.file, isMoved ? Math.min(untilMs, link.untilMs) : untilMs, rest);
+			visit(link.file, joinPath(at, link.name), isMoved ? Math.min(untilMs, link.untilMs) : untilMs, rest);
 		}
 	};
-	visit(root, timeMs, splitNames(path));
+	visit(root, '', timeMs, splitNames(path));
 	return selected;
 };
 
@@ -172,6 +188,41 @@ export const selectPurged = (timelines: Timelines, purge: RecordedPurge): PurgeS
 		present: sorted.filter(path => isWithin(path, top)),
 		copies: sorted.filter(path => !isWithin(path, top)),
 	};
+};
+
+/** A place to which a present or former symbolic link leads. */
+interface LinkTarget {
+	readonly link: BytePath;
+	/** Absolute. */
+	readonly target: BytePath;
+}
+
+/**
+ * Lists the places outside the path of a purge to which its symbolic links have led, unless the history has neither a
+ * content nor a further link there. A target outside the mount may lead back into it, and is listed unless the link is
+ * below the path.
+ */
+export const listLinkTargets = (
+	timelines: Timelines,
+	purge: RecordedPurge,
+	mountpoint: BytePath,
+): LinkTarget[] => {
+	const root = listFiles(timelines)[0]!;
+	const found = new Map<BytePath, LinkTarget>();
+	selectFiles(root, purge, (link, destination) => {
+		const target = assumeBytePath(posix.resolve(mountpoint, posix.dirname(link), destination));
+		const path = assumeBytePath(posix.relative(mountpoint, target));
+		const mayHaveContent = (): boolean => {
+			const links: BytePath[] = [];
+			const files = selectFiles(root, {...purge, path}, each => void links.push(each));
+			return links.length > 0 || [...files.keys()].some(file => listContents(file).length > 0);
+		};
+		const isListed = isWithin(target, mountpoint)
+			? !isWithin(path, purge.path) && mayHaveContent()
+			: isWithin(purge.path, link);
+		if (isListed) found.set(target, {link, target});
+	});
+	return [...found.values()];
 };
 
 /** Erases what the recorded purges select. Returns the argument itself if nothing is left to erase. */

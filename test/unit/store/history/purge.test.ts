@@ -1,7 +1,7 @@
 /** Which contents a purge erases. */
 import test from 'ava';
 import {PRUNED_ENTRY, type HistoryEvent} from '../../../../src/store/history/events.ts';
-import {applyPurges, selectPurged} from '../../../../src/store/history/purge.ts';
+import {applyPurges, listLinkTargets, selectPurged} from '../../../../src/store/history/purge.ts';
 import {buildTimelines} from '../../../../src/store/history/timelines.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {at, BEGINNING, directory, entry, file, listTree} from '../../../support/history-events.ts';
@@ -15,7 +15,8 @@ const purge = (path: string, ...events: ReadonlyArray<readonly HistoryEvent[]>) 
 		.flatMap(({content}) =>
 			typeof content !== 'string' && content.data instanceof Buffer ? [content.data.toString()] : [],
 		);
-	return {...selectPurged(before, order), after, retained};
+	const targets = listLinkTargets(before, order, assumeBytePath('/mnt')).map(({target}) => String(target));
+	return {...selectPurged(before, order), after, retained, targets};
 };
 
 test('erases earlier names, but neither the present content nor later ones', t => {
@@ -107,4 +108,53 @@ test('lists a shredded file under the given name', t => {
 		entry('0', 'F', null),
 	);
 	t.deepEqual(Object.fromEntries(purge('key', events).counts), {key: 1});
+});
+
+const symlink = (inode: string, target: string) => ({
+	...file(inode, ''),
+	target: assumeBytePath(target),
+	xattrs: [],
+});
+
+/** A tree as certbot makes it: `live/key` led to `archive/1`, and now leads to `archive/2`. */
+const RENEWED = [
+	...at(10, 'a', directory('A'), entry('archive', null, 'A'), directory('D'), entry('live', null, 'D')),
+	...at(
+		11,
+		'a',
+		file('F', 'old'),
+		entry('1', null, 'F', 'A'),
+		symlink('K', '../archive/1'),
+		entry('key', null, 'K', 'D'),
+	),
+	...at(
+		12,
+		'a',
+		file('G', 'new'),
+		entry('2', null, 'G', 'A'),
+		symlink('L', '/mnt/archive/2'),
+		entry('key', 'K', 'L', 'D'),
+	),
+	...at(13, 'a', entry('1', 'F', null, 'A')),
+];
+
+test('names the former and present targets of symbolic links, until they are purged', t => {
+	for (const path of ['live/key', 'live'])
+		t.deepEqual(purge(path, RENEWED).targets, ['/mnt/archive/1', '/mnt/archive/2']);
+	t.deepEqual(purge('', RENEWED).targets, []);
+	const order = {kind: 'purge', path: assumeBytePath('live/key'), timeMs: 200} as const;
+	t.deepEqual<unknown, unknown>(
+		listLinkTargets(purge('archive/1', RENEWED).after, order, assumeBytePath('/mnt')),
+		[{link: 'live/key', target: '/mnt/archive/2'}],
+	);
+});
+
+test('names the next step through a linked directory, a loop and a link out of the mount', t => {
+	const links = Object.entries({current: 'live', loop: 'loop/x', out: '/etc/ssl/key'}).flatMap(
+		([name, target]) => at(20, 'a', symlink(name, target), entry(name, null, name)),
+	);
+	t.deepEqual(
+		['current/key', 'current/none', 'loop/a', 'out', ''].map(path => purge(path, RENEWED, links).targets),
+		[['/mnt/live/key'], [], ['/mnt/loop/x/a'], ['/etc/ssl/key'], []],
+	);
 });
