@@ -7,7 +7,7 @@ readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd)
 readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl zstd)
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
-readonly TEST_PACKAGES=(age btrfs-progs build-essential chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
+readonly TEST_PACKAGES=(age btrfs-progs build-essential bzip2 chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs xz-utils)
 readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=20.19
 # The pinned Node.js 24, as npm ships it.

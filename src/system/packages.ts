@@ -3,6 +3,7 @@ import {existsSync} from 'node:fs';
 
 const DEBIAN_PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	age: 'age',
+	bzip2: 'bzip2',
 	glfsheal: 'glusterfs-server',
 	gluster: 'glusterfs-server',
 	glusterd: 'glusterfs-server',
@@ -10,6 +11,7 @@ const DEBIAN_PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	glusterfsd: 'glusterfs-server',
 	openssl: 'openssl',
 	tar: 'tar',
+	xz: 'xz-utils',
 	zstd: 'zstd',
 };
 

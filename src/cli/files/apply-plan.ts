@@ -34,6 +34,8 @@ export interface LocalSource {
 	readonly top: BytePath;
 	/** Relative to `directory`. */
 	readonly entries: TreeScan;
+	/** As in `ExtractedArchive`. Default: all directories. */
+	readonly listed?: ReadonlySet<BytePath> | undefined;
 }
 
 const SET_GROUP_ID = 0o2000;
@@ -96,15 +98,20 @@ export const scanSource = async (
 const withoutIdentity = (tree: DigestedTree): DigestedTree =>
 	new Map([...tree].map(([path, entry], i) => [path, {...entry, ino: BigInt(i), mtime: NO_TIME}]));
 
-/** Returns the entries with the owner and mode that they get. A new one belongs to root, as after `cp -r`. */
+/**
+ * Returns the entries with the owner and mode that they get. A new one belongs to root, as after `cp -r`.
+ * @param isImplied Selects the directories for which the source has no attributes.
+ */
 const assignAccess = (
 	entries: DigestedTree,
 	current: TreeScan,
 	{perms, owner}: CopyFlags,
 	top: BytePath,
+	isImplied: (path: BytePath) => boolean,
 ): DigestedTree => {
 	const proposed = new Map<BytePath, DigestedFile>();
-	for (const [path, entry] of entries) {
+	for (const [path, found] of entries) {
+		const entry = isImplied(path) ? {...found, mode: NEW_MODE_MASK} : found;
 		const [existing, parent] = [current.get(path), proposed.get(getParentPath(path))];
 		const inherits = ((parent?.mode ?? 0) & SET_GROUP_ID) !== 0;
 		const newMode =
@@ -113,8 +120,8 @@ const assignAccess = (
 				: (entry.mode & NEW_MODE_MASK) | (inherits && entry.kind === 'directory' ? SET_GROUP_ID : 0);
 		const base =
 			existing?.kind === entry.kind ? existing : {uid: 0, gid: inherits ? parent!.gid : 0, mode: newMode};
-		// An archive has no attributes for its top directory, and those of a checkout are accidental.
-		const isBelow = isWithin(path, top) && (path !== top || existing === undefined);
+		// The attributes of a checkout's top directory are accidental.
+		const isBelow = !isImplied(path) && (path !== top || existing === undefined);
 		const {uid, gid} = owner === true && isBelow ? entry : base;
 		proposed.set(path, {...entry, uid, gid, mode: (perms === true && isBelow ? entry : base).mode});
 	}
@@ -128,16 +135,23 @@ const assignAccess = (
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, or a directory is in the way.
  */
 export const planApply = (
-	{directory, top, entries}: LocalSource,
+	{directory, top, entries, listed}: LocalSource,
 	{root, current}: {readonly root: string; readonly current: TreeScan},
 	flags: CopyFlags,
 	into: UnpackDirectory,
 	signal: AbortSignal,
 ): Proposal => {
 	const own = addDigests(directory, entries, () => true, signal, false);
-	const ancestors = listParents(top).map(path => [path, {...own.get('')!, mode: NEW_MODE_MASK}] as const);
+	const toRelative = (path: BytePath): BytePath =>
+		assumeBytePath(top === '' ? path : path.slice(top.length + 1));
+	const isImplied = (path: BytePath): boolean =>
+		!isWithin(path, top) ||
+		(own.get(toRelative(path))!.kind === 'directory' && listed?.has(toRelative(path)) === false);
+	const ancestors = listParents(top).map(path => [path, own.get('')!] as const);
 	const moved = [...own].map(([path, entry]) => [path === '' ? top : joinPath(top, path), entry] as const);
-	const proposed = withoutIdentity(assignAccess(new Map([...ancestors, ...moved]), current, flags, top));
+	const proposed = withoutIdentity(
+		assignAccess(new Map([...ancestors, ...moved]), current, flags, top, isImplied),
+	);
 	const digested = addDigests(
 		root,
 		current,
@@ -159,10 +173,9 @@ export const planApply = (
 					? new ResolvedPath(root, pathToBytes(path))
 					: undefined;
 			mkdirSync(fullPath(into.tree, getParentPath(path)), {recursive: true});
-			const relative = assumeBytePath(top === '' ? path : path.slice(top.length + 1));
 			copyEntry(
 				directory,
-				relative,
+				toRelative(path),
 				fullPath(into.tree, path),
 				proposed.get(path)!,
 				existing && readXattrsOf(existing.full),

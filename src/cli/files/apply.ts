@@ -6,7 +6,7 @@ import {buffer} from 'node:stream/consumers';
 import {pipeline} from 'node:stream/promises';
 import {type Command} from 'commander';
 import {type StatusReport} from '../../membership/report.ts';
-import {extractSafely} from '../../store/backup/restore.ts';
+import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
@@ -43,11 +43,16 @@ interface ApplyFlags extends ReviewFlags, CopyFlags {
 	readonly ifMatch?: string;
 }
 
-/** The first bytes of a compressed stream, in hexadecimal (RFC 1952 and RFC 8878). */
-const MAGIC = {gzip: '1f8b', zstd: '28b52ffd'} as const;
+/** The first bytes of a compressed stream, in hexadecimal (RFC 1952, RFC 8878, and magic(5) for the others). */
+const MAGIC = [
+	['gzip', /^1f8b/],
+	['zstd', /^28b52ffd/],
+	['xz', /^fd377a585a00/],
+	['bzip2', /^425a683.314159265359/],
+] as const;
 
 /** Extracts an archive from a private copy, because it is read twice. `-` is standard input. */
-const extractSource = async (source: string, signal: AbortSignal): Promise<UnpackDirectory> => {
+export const extractSource = async (source: string, signal: AbortSignal): Promise<ExtractedArchive> => {
 	using spool = new UnpackDirectory();
 	const [file, name] = [`${spool.tree}/archive`, source === '-' ? 'standard input' : source];
 	await pipeline(source === '-' ? process.stdin : createReadStream(source), createWriteStream(file), {
@@ -60,9 +65,9 @@ const extractSource = async (source: string, signal: AbortSignal): Promise<Unpac
 					remedy: 'SOURCE is a directory, a tar archive, or - for an archive on standard input.',
 				});
 	});
-	const start = (await buffer(createReadStream(file, {end: 3}))).toString('hex');
-	const compression = (['gzip', 'zstd'] as const).find(each => start.startsWith(MAGIC[each])) ?? 'none';
-	return await extractSafely({file, compression, signal}).catch((error: unknown) => {
+	const start = (await buffer(createReadStream(file, {end: 9}))).toString('hex');
+	const compression = MAGIC.find(([, magic]) => magic.test(start))?.[0] ?? 'none';
+	return await extractSafely({file, compression, signal}, {withXattrs: false}).catch((error: unknown) => {
 		if (error instanceof Error) error.message = error.message.replace(file, name);
 		throw error;
 	});
@@ -122,7 +127,7 @@ const apply = async (
 	if (digest !== (flags.ifMatch ?? digest))
 		throw await conflictError(context, [top], `it had the digest ${flags.ifMatch!}`);
 	using copies = new UnpackDirectory();
-	const proposal = planApply(local, {root, current}, flags, copies, signal);
+	const proposal = planApply({...local, listed: extracted?.listed}, {root, current}, flags, copies, signal);
 	const deployment = await review(context, report, proposal, 'apply', flags);
 	if (flags.dryRun === true) printText(context, `Digest for --if-match: ${digest}\n`);
 	return reportDeployment(context, proposal, deployment, {digest});
@@ -141,7 +146,7 @@ export const registerApply: RegisterCommand = (program, context) => {
 		.description('Make a directory match a local directory or a tar archive, as one change')
 		.argument(
 			'<source>',
-			'a directory, a tar archive (also with gzip or zstd), or - for an archive on standard input',
+			'a directory, a tar archive (also with gzip, zstd, xz or bzip2), or - for an archive on standard input',
 		)
 		.argument('<path>', 'the directory in the config filesystem; created if it is missing')
 		.option('--delete', 'also remove what is not in SOURCE')

@@ -3,10 +3,11 @@
  * and encrypted with age. The member list is checked for unsafe entries before anything is extracted.
  */
 import fs, {closeSync, createReadStream, createWriteStream, openSync} from 'node:fs';
+import {posix} from 'node:path';
 import {type Readable, Writable} from 'node:stream';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../../system/errors.ts';
-import type {BytePath} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {type Filter, firstLines, Subprocess, runFilters} from './filters.ts';
 import {METADATA_DIRECTORY} from './scan.ts';
@@ -63,6 +64,8 @@ const LIST = [
 	'--quoting-style=escape',
 	'--numeric-owner',
 	'--full-time',
+	// bsdtar and Python write pax keywords that GNU tar does not know.
+	'--warning=no-unknown-keyword',
 ];
 /** The options with which tar restores all attributes. */
 export const EXTRACT = [
@@ -184,7 +187,7 @@ const createStdinSink = (stdin: Writable, onBytes: (bytes: Buffer) => void): Wri
 /** An archive to read. */
 export interface ArchiveSource {
 	readonly file: string;
-	readonly compression: Compression;
+	readonly compression: Compression | 'xz' | 'bzip2';
 	/** The file with the private key, as for `age --identity`. Default: the archive is not encrypted. */
 	readonly identity?: string | undefined;
 	readonly signal: AbortSignal;
@@ -217,7 +220,7 @@ const pipeThroughTar = async (
 		});
 		const filters: Filter[] = identity === undefined ? [] : [['age', '--decrypt', `--identity=${identity}`]];
 		if (compression !== 'none')
-			filters.push(compression === 'zstd' ? ['zstd', '-q', '-d', '-c'] : createGunzip());
+			filters.push(compression === 'gzip' ? createGunzip() : [compression, '-q', '-d', '-c']);
 		const {streams, subprocesses} = await runFilters(
 			createReadStream('', keepOpenOptions(fd)),
 			filters,
@@ -261,10 +264,15 @@ export const listArchive = async (source: ArchiveSource): Promise<readonly strin
 
 /**
  * Extracts an archive into an empty directory.
+ * @param withXattrs If false, extended attributes that the directory cannot store are no error.
  * @throws HekafsError HEKAFS_NO_SPACE, and the errors of `listArchive`.
  */
-export const unpackArchive = async (source: ArchiveSource, directory: string): Promise<void> => {
-	await pipeThroughTar(source, [...EXTRACT, '-C', directory]);
+export const unpackArchive = async (
+	source: ArchiveSource,
+	directory: string,
+	withXattrs = true,
+): Promise<void> => {
+	await pipeThroughTar(source, [...EXTRACT, ...(withXattrs ? [] : ['--no-xattrs']), '-C', directory]);
 };
 
 /** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
@@ -312,6 +320,31 @@ const checkMember = (line: string): string | undefined => {
 			return `${FORBIDDEN_TYPES[type] ?? 'an entry of unknown type'}: ${displayName}`;
 	}
 };
+
+/** The letters of `--quoting-style=escape`. Other bytes are written in octal. */
+const ESCAPES: Readonly<Record<string, string>> = {
+	a: '\x07',
+	b: '\b',
+	f: '\f',
+	n: '\n',
+	r: '\r',
+	t: '\t',
+	v: '\v',
+};
+
+/**
+ * Returns the paths of the directories that are members. tar creates other parents with a mode that depends on the umask.
+ * @param lines The result of `listArchive`.
+ */
+export const listDirectoryMembers = (lines: readonly string[]): BytePath[] =>
+	lines.flatMap(line => {
+		const [, type, rest = ''] = MEMBER_LINE.exec(line) ?? [];
+		if (type !== 'd') return [];
+		const name = rest.replaceAll(/\\([0-7]{3}|.)/g, (_, code: string) =>
+			code.length === 3 ? String.fromCodePoint(Number.parseInt(code, 8)) : (ESCAPES[code] ?? code),
+		);
+		return [assumeBytePath(posix.resolve('/', name).slice(1))];
+	});
 
 /** Returns the name of a symlink member; undefined for other members. */
 const parseSymlinkName = (line: string): string | undefined => {

@@ -1,4 +1,4 @@
-/** Connects streams and the subprocesses that archive, compress and encrypt: tar, zstd and age. */
+/** Connects streams and the subprocesses that archive, compress and encrypt: tar, zstd, xz, bzip2 and age. */
 import {type ChildProcessWithoutNullStreams, spawn} from 'node:child_process';
 import {type Readable, Transform, type Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
@@ -6,7 +6,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {describeInstallation} from '../../system/packages.ts';
 
-type SubprocessName = 'age' | 'tar' | 'zstd';
+type SubprocessName = 'age' | 'bzip2' | 'tar' | 'xz' | 'zstd';
 
 /** A stream transformation, or the command line of a subprocess that reads stdin and writes stdout. */
 export type Filter = Transform | readonly [name: SubprocessName, ...args: string[]];

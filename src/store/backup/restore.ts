@@ -8,7 +8,13 @@ import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {readUserXattrs} from '../../system/posix/xattr.ts';
 import {type BytePath, pathToBytes, getBaseName, getParentPath} from '../../system/util/byte-path.ts';
 import {groupBy} from '../../system/util/group-by.ts';
-import {type ArchiveSource, listArchive, findUnsafeMembers, unpackArchive} from './archive.ts';
+import {
+	type ArchiveSource,
+	listArchive,
+	listDirectoryMembers,
+	findUnsafeMembers,
+	unpackArchive,
+} from './archive.ts';
 import {readChunks} from './copy-entry.ts';
 import {type DigestedTree} from './restore-plan.ts';
 import {type ScannedFile, fullPath, type TreeScan} from './scan.ts';
@@ -76,13 +82,23 @@ export const addDigests = (
 export const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
+/** A temporary directory with the contents of an archive. */
+export type ExtractedArchive = UnpackDirectory & {
+	/** The directories that are members of the archive. The attributes of the others are accidental. */
+	readonly listed: ReadonlySet<BytePath>;
+};
+
 /**
  * Validates an archive and extracts it into a temporary directory, which the caller disposes.
  * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
  *   HEKAFS_NO_SPACE.
  */
-export const extractSafely = async (source: ArchiveSource): Promise<UnpackDirectory> => {
-	const problems = findUnsafeMembers(await listArchive(source));
+export const extractSafely = async (
+	source: ArchiveSource,
+	{withXattrs = true} = {},
+): Promise<ExtractedArchive> => {
+	const members = await listArchive(source);
+	const problems = findUnsafeMembers(members);
 	if (problems.length > 0)
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
@@ -91,8 +107,8 @@ export const extractSafely = async (source: ArchiveSource): Promise<UnpackDirect
 		);
 	const directory = new UnpackDirectory();
 	try {
-		await unpackArchive(source, directory.tree);
-		return directory;
+		await unpackArchive(source, directory.tree, withXattrs);
+		return Object.assign(directory, {listed: new Set(listDirectoryMembers(members))});
 	} catch (error) {
 		directory[Symbol.dispose]();
 		throw error;

@@ -1,11 +1,13 @@
-/** Reading the source directory of `apply` and `init --from`. */
+/** Reading the source of `apply` and `init --from`, and planning the changes. */
 import {execFileSync} from 'node:child_process';
-import {mkdirSync, mkdtempSync, rmSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {scanSource} from '../../../../src/cli/files/apply-plan.ts';
-import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {type CopyFlags, planApply, scanSource, scanTarget} from '../../../../src/cli/files/apply-plan.ts';
+import {extractSource} from '../../../../src/cli/files/apply.ts';
+import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
+import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
 
 const {signal} = new AbortController();
 
@@ -32,3 +34,63 @@ for (const name of ['.hekafs', '.meta', '.glusterfs'])
 		await t.throwsAsync(scanSource(source, '', signal), {code: 'HEKAFS_REFUSED', message: /reserved name/});
 		t.true((await scanSource(source, assumeBytePath('sub'), signal)).entries.has(assumeBytePath(name)));
 	});
+
+/** Runs a script in a new directory that has `src` and `root/p`, and returns that directory. */
+const prepare = (t: ExecutionContext, script: string): string => {
+	const cwd = directory(t);
+	execFileSync('sh', ['-ec', `umask 022; mkdir -p src root/p; ${script}`], {cwd});
+	return cwd;
+};
+
+/** Plans to apply `src` to `root/TOP`, and returns each change as `WHAT PATH MODE`. */
+const plan = async (
+	cwd: string,
+	flags: CopyFlags,
+	{top = 'p', listed}: {top?: string; listed?: ReadonlySet<BytePath>} = {},
+) => {
+	const [root, path] = [join(cwd, 'root'), assumeBytePath(top)];
+	const local = await scanSource(join(cwd, 'src'), path, signal);
+	const current = await scanTarget(root, path, signal);
+	using copies = new UnpackDirectory(cwd);
+	const {changes, proposed} = planApply({...local, listed}, {root, current}, flags, copies, signal);
+	return changes.map(each => `${each.what} ${each.path} ${proposed.get(each.path)?.mode.toString(8) ?? '-'}`);
+};
+
+/** Returns a script that writes the archive `a`, whose member `f` has the given pax headers. */
+const packWithHeaders = (headers: Readonly<Record<string, string>>): string => `python3 -c 'import tarfile
+with tarfile.open("a", "w", format=tarfile.PAX_FORMAT) as archive:
+	member = tarfile.TarInfo("f"); member.pax_headers = ${JSON.stringify(headers)}; archive.addfile(member)'`;
+
+for (const [title, script] of Object.entries({
+	xz: 'touch f; tar -cJf a f',
+	bzip2: 'touch f; tar -cjf a f',
+	'a first name that resembles bzip2': 'touch BZh9 f; tar -cf a BZh9 f',
+	'unknown pax keywords': packWithHeaders({hdrcharset: 'BINARY', 'LIBARCHIVE.creationtime': '1'}),
+	'an extended attribute that cannot be set': packWithHeaders({'SCHILY.xattr.security.capability': 'x'}),
+}))
+	test(`extracts an archive with ${title}`, async t => {
+		using extracted = await extractSource(join(prepare(t, script), 'a'), signal);
+		t.is(readFileSync(join(extracted.tree, 'f'), 'utf8'), '');
+	});
+
+test('rejects truncated xz and bzip2 archives', async t => {
+	for (const option of ['J', 'j']) {
+		const cwd = prepare(t, `touch f; tar -c${option} f | head -c -4 >a`);
+		await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {message: /damaged/});
+	}
+});
+
+test('tells the directories that an archive lists from their parents', async t => {
+	const cwd = prepare(
+		t,
+		String.raw`cd src; mkdir -p d/e "$(printf 'odd\n\\101\377')"; tar -cf ../a ./d/e odd*`,
+	);
+	using extracted = await extractSource(join(cwd, 'a'), signal);
+	t.deepEqual([...extracted.listed].map(String), ['d/e', 'odd\n\\101\xFF']);
+});
+
+test('takes no mode from a directory that an archive does not list', async t => {
+	const cwd = prepare(t, 'mkdir -m 700 src/old src/listed; mkdir -m 750 root/p/old root/p/listed');
+	const listed = new Set([assumeBytePath('listed')]);
+	t.deepEqual(await plan(cwd, {perms: true}, {listed}), ['adjust p/listed 700']);
+});
