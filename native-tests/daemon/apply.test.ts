@@ -8,6 +8,8 @@ import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
+/** `u::rw,u:1000:r,g::-,m::r,o::-` in the format of linux/posix_acl_xattr.h. */
+const ACL_HEX = '0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
 const NEEDS = ['root', 'fuse', 'attr'] as const;
 
 /**
@@ -62,7 +64,8 @@ soakTest(NEEDS, 'apply changes only the files that differ, and their access only
 	t.is(await sh(ACCESS), '600 12:34\n755 0:0\n');
 	t.is(await sh('cat mnt/p/key mnt/p/extra; ls -A mnt/p/.git'), 'new\n');
 	t.regex(await sh('hfs apply src p'), /^Nothing to change/);
-	await sh('hfs apply src p --yes --perms');
+	t.regex(await sh('hfs apply src p --yes --perms', 6), /p\/key: 600 -> 644/);
+	await sh('hfs apply src p --yes --perms --widen');
 	t.is(await sh(ACCESS), '644 12:34\n777 0:0\n');
 	await sh('chmod 400 src/key; hfs apply src p --yes --owner --delete');
 	t.is(await sh(ACCESS), '644 56:78\n777 56:78\n');
@@ -97,6 +100,10 @@ nativeTest(
 		await sh('rm first/other mnt/deep/p/other; echo later | tee first/a >mnt/deep/p/a');
 		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a changed since/);
 		await sh('diff -r --no-dereference first mnt/deep/p');
+		t.is(
+			await sh('chmod +x first/a; hfs apply first deep/p --yes >stdout; stat -c %a mnt/deep/p/a'),
+			'755\n',
+		);
 		t.is(
 			await sh('umask 077; tar -C first -cJ d/f | hfs apply - q --yes >stdout; stat -c %a mnt/q/d'),
 			'755\n',
@@ -139,6 +146,11 @@ nativeTest(
 		await using daemon = new LocalDaemon();
 		const {sh, json} = await start(t, daemon);
 		t.regex(await sh('hfs init --from src', 6), /is empty/);
+		await sh(
+			`mkdir acl; touch acl/key; setfattr -n system.posix_acl_access -v 0x${ACL_HEX} acl/key; tar --acls -cf acl.tar acl`,
+		);
+		for (const command of ['init --from acl', 'apply acl p --owner --yes', 'apply acl.tar p --perms --yes'])
+			t.regex(await sh(`hfs ${command}`, 6), /acl\/key.* has an ACL/);
 		await sh(
 			'mkdir -m 2751 src/p; echo one >src/p/f; chmod 660 src/p/f; ln -s f src/p/link; chown -hR 12:34 src/p',
 		);

@@ -7,7 +7,15 @@ import {ROOT, PAUSE_DIRECTORY} from './cluster.ts';
 
 export const RELEASE_SOURCE = '/srv/release';
 export const RELEASE_TARGET = `${ROOT}/app`;
-export const APPLY_RELEASE = ['apply', RELEASE_SOURCE, RELEASE_TARGET, '--delete', '--perms', '--yes'];
+export const APPLY_RELEASE = [
+	'apply',
+	RELEASE_SOURCE,
+	RELEASE_TARGET,
+	'--delete',
+	'--perms',
+	'--widen',
+	'--yes',
+];
 
 /** Lists the entries of a release with their modes and contents. */
 export const listRelease = async (host: Host, directory = RELEASE_TARGET): Promise<string> =>

@@ -2,13 +2,15 @@
 import {mkdirSync} from 'node:fs';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
-import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
+import {aclError, addDigests, mayBeSame} from '../../store/backup/restore.ts';
 import {METADATA_DIRECTORY, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {isUnmanaged} from '../../store/transaction/manifest.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError, describeCauses} from '../../system/errors.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {getxattr} from '../../system/posix/xattr.ts';
 import {
 	assumeBytePath,
 	getParentPath,
@@ -25,6 +27,8 @@ import {listParents} from './past-plan.ts';
 export interface CopyFlags {
 	readonly delete?: boolean;
 	readonly perms?: boolean;
+	readonly widen?: boolean;
+	readonly executability?: boolean;
 	readonly owner?: boolean;
 }
 
@@ -41,6 +45,8 @@ export interface LocalSource {
 const SET_GROUP_ID = 0o2000;
 /** `git archive` makes files group-writable. */
 const NEW_MODE_MASK = 0o755;
+const ACL_XATTRS = ['system.posix_acl_access', 'system.posix_acl_default'];
+const PATHS_SHOWN = 10;
 const NO_TIME = {sec: 0n, nsec: 0};
 
 /** Scans a path and its ancestors, without the contents of what apply leaves alone. Throws as `scanTree`. */
@@ -94,6 +100,49 @@ export const scanSource = async (
 	return {directory, top, entries};
 };
 
+/** @throws HekafsError HEKAFS_REFUSED if an entry has a POSIX ACL. */
+export const requireNoAcls = ({directory, entries}: LocalSource): void => {
+	for (const [path, {kind}] of entries) {
+		const full = cstring(fullPath(directory, path));
+		if (kind !== 'symlink' && ACL_XATTRS.some(name => getxattr(full, cstring(name), Buffer.alloc(0)) > 0))
+			throw aclError(`${directory}/${displayPath(path)}`);
+	}
+};
+
+/** Returns a file's mode with the executability of another mode, as `rsync --executability`. Only the owner's bit is compared, as in git. */
+const copyExecutability = (mode: number, source: number): number => {
+	if (((mode ^ source) & 0o100) === 0) return mode;
+	return (source & 0o100) === 0 ? mode & ~0o111 : mode | 0o100 | ((mode & 0o044) >> 2);
+};
+
+/** Formats the first items of a list, each on a line of its own. */
+const formatList = (items: readonly string[]): string =>
+	[
+		...items.slice(0, PATHS_SHOWN),
+		...(items.length > PATHS_SHOWN ? [`and ${items.length - PATHS_SHOWN} more`] : []),
+	]
+		.map(item => `\n  ${item}`)
+		.join('');
+
+/** @throws HekafsError HEKAFS_REFUSED if group or others could newly read, write or search an existing entry. */
+const requireNoWiderModes = (proposed: TreeScan, current: TreeScan): void => {
+	const widened = [...proposed].flatMap(([path, {kind, mode}]) => {
+		const before = current.get(path);
+		return before?.kind === kind && (mode & ~before.mode & (kind === 'directory' ? 0o077 : 0o066)) !== 0
+			? [`${displayPath(path)}: ${before.mode.toString(8)} -> ${mode.toString(8)}`]
+			: [];
+	});
+	if (widened.length > 0)
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`--perms would give group or others more access:${formatList(widened)}`,
+			{
+				remedy:
+					'Nothing was changed. Git stores no private modes, so omit --perms for its files. If these modes are intended, add --widen.',
+			},
+		);
+};
+
 /** Times and hard links are no differences. */
 const withoutIdentity = (tree: DigestedTree): DigestedTree =>
 	new Map([...tree].map(([path, entry], i) => [path, {...entry, ino: BigInt(i), mtime: NO_TIME}]));
@@ -105,7 +154,7 @@ const withoutIdentity = (tree: DigestedTree): DigestedTree =>
 const assignAccess = (
 	entries: DigestedTree,
 	current: TreeScan,
-	{perms, owner}: CopyFlags,
+	{perms, executability, owner}: CopyFlags,
 	top: BytePath,
 	isImplied: (path: BytePath) => boolean,
 ): DigestedTree => {
@@ -123,7 +172,9 @@ const assignAccess = (
 		// The attributes of a checkout's top directory are accidental.
 		const isBelow = !isImplied(path) && (path !== top || existing === undefined);
 		const {uid, gid} = owner === true && isBelow ? entry : base;
-		proposed.set(path, {...entry, uid, gid, mode: (perms === true && isBelow ? entry : base).mode});
+		const mode =
+			executability === true && entry.kind === 'file' ? copyExecutability(base.mode, entry.mode) : base.mode;
+		proposed.set(path, {...entry, uid, gid, mode: perms === true && isBelow ? entry.mode : mode});
 	}
 	return proposed;
 };
@@ -132,7 +183,8 @@ const assignAccess = (
  * Plans the changes, and copies the changed entries, so that later changes of the source have no effect.
  * @param current From `scanTarget`.
  * @param into Receives the copies.
- * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, or a directory is in the way.
+ * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, a directory is in the way, or the changes
+ *   need a further option.
  */
 export const planApply = (
 	{directory, top, entries, listed}: LocalSource,
@@ -152,6 +204,7 @@ export const planApply = (
 	const proposed = withoutIdentity(
 		assignAccess(new Map([...ancestors, ...moved]), current, flags, top, isImplied),
 	);
+	if (flags.widen !== true) requireNoWiderModes(proposed, current);
 	const digested = addDigests(
 		root,
 		current,

@@ -18,7 +18,14 @@ import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
 import {formatCount} from '../format.ts';
 import {createPainter} from '../terminal.ts';
-import {planApply, wrongTypeError, scanTarget, scanSource, type CopyFlags} from './apply-plan.ts';
+import {
+	planApply,
+	requireNoAcls,
+	wrongTypeError,
+	scanTarget,
+	scanSource,
+	type CopyFlags,
+} from './apply-plan.ts';
 import {requireWritable, conflictError, type Proposal, listRequestedChanges} from './commit.ts';
 import {
 	reportDeployment,
@@ -52,7 +59,11 @@ const MAGIC = [
 ] as const;
 
 /** Extracts an archive from a private copy, because it is read twice. `-` is standard input. */
-export const extractSource = async (source: string, signal: AbortSignal): Promise<ExtractedArchive> => {
+export const extractSource = async (
+	source: string,
+	signal: AbortSignal,
+	refusesAcls = false,
+): Promise<ExtractedArchive> => {
 	using spool = new UnpackDirectory();
 	const [file, name] = [`${spool.tree}/archive`, source === '-' ? 'standard input' : source];
 	await pipeline(source === '-' ? process.stdin : createReadStream(source), createWriteStream(file), {
@@ -67,10 +78,12 @@ export const extractSource = async (source: string, signal: AbortSignal): Promis
 	});
 	const start = (await buffer(createReadStream(file, {end: 9}))).toString('hex');
 	const compression = MAGIC.find(([, magic]) => magic.test(start))?.[0] ?? 'none';
-	return await extractSafely({file, compression, signal}, {withXattrs: false}).catch((error: unknown) => {
-		if (error instanceof Error) error.message = error.message.replace(file, name);
-		throw error;
-	});
+	return await extractSafely({file, compression, signal}, {withXattrs: false, refusesAcls}).catch(
+		(error: unknown) => {
+			if (error instanceof Error) error.message = error.message.replace(file, name);
+			throw error;
+		},
+	);
 };
 
 /** Shows and validates the changes, asks for confirmation, and deploys them. */
@@ -109,8 +122,10 @@ const apply = async (
 	const root = report.mountpoint;
 	const top = toBytePath(Buffer.from(toRootRelativePath(await resolvePathArgument(context, given), root)));
 	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
-	using extracted = isDirectory ? undefined : await extractSource(source, signal);
+	const takesAccess = flags.perms === true || flags.owner === true;
+	using extracted = isDirectory ? undefined : await extractSource(source, signal, takesAccess);
 	const local = await scanSource(extracted?.tree ?? source, top, signal);
+	if (takesAccess && isDirectory) requireNoAcls(local);
 	if (flags.delete === true && local.entries.size === 1)
 		throw new HekafsError('HEKAFS_REFUSED', 'the source is empty, so --delete would remove everything', {
 			remedy: 'Nothing was changed. Check the source, or use rm -r.',
@@ -151,6 +166,8 @@ export const registerApply: RegisterCommand = (program, context) => {
 		.argument('<path>', 'the directory in the config filesystem; created if it is missing')
 		.option('--delete', 'also remove what is not in SOURCE')
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
+		.option('--widen', 'let --perms give group and others more access to existing files')
+		.option('--no-executability', 'keep the executable bits of existing files')
 		.option('--owner', 'take the owners and groups from SOURCE')
 		.option('--if-match <digest>', 'fail if PATH has changed since --dry-run printed this digest')
 		.addHelpText(
@@ -160,9 +177,10 @@ All nodes see all changes or none. Nothing is changed if a validator rejects a
 file, or if PATH changes after the comparison; the exit code is then 6. It is 1
 if a hook fails with --wait.
 
-Existing files keep their owner, mode and extended attributes. New files belong
-to root, and have their mode in SOURCE without write access for group and
-others. .git is skipped, and symbolic links are not followed.
+Existing files keep their owner, mode and extended attributes, but are
+executable if they are in SOURCE. New files belong to root, and have their mode
+in SOURCE without write access for group and others. --perms and --owner refuse
+a SOURCE with ACLs. .git is skipped, and symbolic links are not followed.
 
 Examples: review and deploy a checkout; deploy a commit unattended
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --wait

@@ -9,7 +9,7 @@ import {escapePath} from '../../store/journal/log.ts';
 import {EXIT, HekafsError, getErrorCode, type ExitCode} from '../../system/errors.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
-import {planApply, scanSource} from '../files/apply-plan.ts';
+import {planApply, requireNoAcls, scanSource} from '../files/apply-plan.ts';
 import {commitProposal, requireWritable, fetchLines} from '../files/commit.ts';
 import {requireAccepted} from '../files/validate-proposal.ts';
 import {formatCount} from '../format.ts';
@@ -37,6 +37,7 @@ const init = async (context: CommandContext, from: string | undefined): Promise<
 		throw new HekafsError('HEKAFS_REFUSED', `${given.directory} is empty`, {
 			remedy: 'Omit --from to use the built-in initial tree.',
 		});
+	if (given !== undefined) requireNoAcls(given);
 	using builtIn = new UnpackDirectory();
 	// Cast: only root can serve this socket.
 	for (const entry of (await fetchLines(context, '/v1/initial-tree', {})) as readonly InitialFile[]) {

@@ -67,6 +67,8 @@ const LIST = [
 	// bsdtar and Python write pax keywords that GNU tar does not know.
 	'--warning=no-unknown-keyword',
 ];
+/** These append `+` or `*` to the mode of a member that has an ACL, as `tar --acls` or `tar --xattrs` stores it. */
+const MARK_ACLS = ['--acls', '--xattrs', '--xattrs-include=system.posix_acl_*'];
 /** The options with which tar restores all attributes. */
 export const EXTRACT = [
 	'--extract',
@@ -256,11 +258,14 @@ const pipeThroughTar = async (
 
 /**
  * Lists the members of an archive as lines of `tar --list --verbose`. Reads the whole archive.
+ * @param marksAcls Needed for `findAclMember`.
  * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged or cannot be decrypted; HEKAFS_USAGE if it cannot
  *   be opened; HEKAFS_PROGRAM_MISSING.
  */
-export const listArchive = async (source: ArchiveSource): Promise<readonly string[]> =>
-	(await pipeThroughTar(source, LIST)).split('\n').filter(line => line !== '');
+export const listArchive = async (source: ArchiveSource, marksAcls = false): Promise<readonly string[]> =>
+	(await pipeThroughTar(source, marksAcls ? [...LIST, ...MARK_ACLS] : LIST))
+		.split('\n')
+		.filter(line => line !== '');
 
 /**
  * Extracts an archive into an empty directory.
@@ -345,6 +350,10 @@ export const listDirectoryMembers = (lines: readonly string[]): BytePath[] =>
 		);
 		return [assumeBytePath(posix.resolve('/', name).slice(1))];
 	});
+
+/** Returns the escaped name of the first member that has an ACL, given the result of `listArchive`. */
+export const findAclMember = (lines: readonly string[]): string | undefined =>
+	MEMBER_LINE.exec(lines.find(line => /^\S{10}[+*]/.test(line)) ?? '')?.[2];
 
 /** Returns the name of a symlink member; undefined for other members. */
 const parseSymlinkName = (line: string): string | undefined => {

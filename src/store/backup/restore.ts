@@ -12,6 +12,7 @@ import {
 	type ArchiveSource,
 	listArchive,
 	listDirectoryMembers,
+	findAclMember,
 	findUnsafeMembers,
 	unpackArchive,
 } from './archive.ts';
@@ -82,6 +83,13 @@ export const addDigests = (
 export const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
+/** Returns the error for a source with an ACL. The group bits of its mode are the ACL's mask (acl(5)). */
+export const aclError = (name: string): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `${name} has an ACL, which HekaFS cannot store`, {
+		remedy:
+			'Nothing was changed. Without the ACL, its mode could give other users access. Remove the ACLs from a copy of the source with `setfacl -R -b`, and check the modes.',
+	});
+
 /** A temporary directory with the contents of an archive. */
 export type ExtractedArchive = UnpackDirectory & {
 	/** The directories that are members of the archive. The attributes of the others are accidental. */
@@ -90,14 +98,16 @@ export type ExtractedArchive = UnpackDirectory & {
 
 /**
  * Validates an archive and extracts it into a temporary directory, which the caller disposes.
- * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
- *   HEKAFS_NO_SPACE.
+ * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members,
+ *   or an ACL unless `refusesAcls` is false; HEKAFS_NO_SPACE.
  */
 export const extractSafely = async (
 	source: ArchiveSource,
-	{withXattrs = true} = {},
+	{withXattrs = true, refusesAcls = true} = {},
 ): Promise<ExtractedArchive> => {
-	const members = await listArchive(source);
+	const members = await listArchive(source, refusesAcls);
+	const withAcl = findAclMember(members);
+	if (withAcl !== undefined) throw aclError(`${withAcl} in ${source.file}`);
 	const problems = findUnsafeMembers(members);
 	if (problems.length > 0)
 		throw new HekafsError(

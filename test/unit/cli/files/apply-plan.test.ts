@@ -4,7 +4,13 @@ import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {type CopyFlags, planApply, scanSource, scanTarget} from '../../../../src/cli/files/apply-plan.ts';
+import {
+	type CopyFlags,
+	planApply,
+	requireNoAcls,
+	scanSource,
+	scanTarget,
+} from '../../../../src/cli/files/apply-plan.ts';
 import {extractSource} from '../../../../src/cli/files/apply.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
 import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
@@ -93,4 +99,62 @@ test('takes no mode from a directory that an archive does not list', async t => 
 	const cwd = prepare(t, 'mkdir -m 700 src/old src/listed; mkdir -m 750 root/p/old root/p/listed');
 	const listed = new Set([assumeBytePath('listed')]);
 	t.deepEqual(await plan(cwd, {perms: true}, {listed}), ['adjust p/listed 700']);
+});
+
+test('refuses an archive with an ACL only if its access is used', async t => {
+	for (const keyword of ['SCHILY.acl.access', 'SCHILY.acl.default', 'SCHILY.xattr.system.posix_acl_access']) {
+		const file = join(
+			prepare(t, packWithHeaders({[keyword]: 'user::rw-,user:1000:r--,group::---,mask::r--,other::---'})),
+			'a',
+		);
+		await t.throwsAsync(extractSource(file, signal, true), {
+			code: 'HEKAFS_REFUSED',
+			message: /^f in .* has an ACL/,
+		});
+		using _ignored = await extractSource(file, signal);
+	}
+	using _plain = await extractSource(
+		join(prepare(t, packWithHeaders({'SCHILY.xattr.user.a': 'b'})), 'a'),
+		signal,
+		true,
+	);
+});
+
+test('refuses a directory with an ACL', async t => {
+	// u::rw,u:1000:r,g::-,m::r,o::- in the format of linux/posix_acl_xattr.h.
+	const acl = '0x0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
+	const cwd = prepare(
+		t,
+		`touch src/key; setfattr -n system.posix_acl_access -v ${acl} src/key; ln -s ../src/key root/link`,
+	);
+	const check = async (name: string) => requireNoAcls(await scanSource(join(cwd, name), '', signal));
+	await t.throwsAsync(check('src'), {code: 'HEKAFS_REFUSED', message: /src\/key has an ACL/});
+	await t.notThrowsAsync(check('root'));
+});
+
+test('the executable bit follows the source, only for users who can read the file', async t => {
+	const cwd = prepare(
+		t,
+		`cd src; touch on off same; chmod 775 on same; cd ../root/p; touch on off same
+		chmod 640 on; chmod 755 off; chmod 744 same`,
+	);
+	t.deepEqual(await plan(cwd, {executability: true}), ['replace p/off 644', 'replace p/on 750']);
+	t.deepEqual(await plan(cwd, {executability: false}), []);
+});
+
+test('--perms gives group and others more access only with --widen', async t => {
+	const cwd = prepare(
+		t,
+		`cd src; touch key tool; chmod 664 key; chmod 755 tool; mkdir -m 711 d
+		cd ../root/p; touch key tool; chmod 600 key; mkdir -m 700 d`,
+	);
+	await t.throwsAsync(plan(cwd, {perms: true}), {
+		code: 'HEKAFS_REFUSED',
+		message: /:\n {2}p\/d: 700 -> 711\n {2}p\/key: 600 -> 664$/,
+	});
+	t.deepEqual(await plan(cwd, {perms: true, widen: true}), [
+		'replace p/key 664',
+		'replace p/tool 755',
+		'adjust p/d 711',
+	]);
 });
