@@ -169,6 +169,10 @@ nativeTest(
 		t.is(await sh('rmdir mnt/p/added; cat mnt/p/f'), 'one\n');
 		await race(apply, 0, 'mkdir mnt/elsewhere');
 		t.is(await sh('cat mnt/p/f'), 'two\n');
+		t.regex(await sh('hfs apply src "$PWD/mnt/" --delete --dry-run', 6), /--no-preserve-root/);
+		const limited = 'hfs apply src . --delete --no-preserve-root --dry-run --max-delete';
+		t.regex(await sh(`${limited} 0`, 6), /remove 1 entry, but --max-delete is 0:\s+elsewhere/);
+		t.regex(await sh(`${limited} 1`), /^1 change would be made/m);
 	},
 );
 

@@ -20,12 +20,15 @@ import {
 	type BytePath,
 	listAncestors,
 } from '../../system/util/byte-path.ts';
+import {formatCount} from '../format.ts';
 import {requireNothingInTheWay, type Proposal, requireUnreserved} from './commit.ts';
 import {listParents} from './past-plan.ts';
 
 /** The options of the same names of `hfs_config apply`. */
 export interface CopyFlags {
 	readonly delete?: boolean;
+	readonly preserveRoot?: boolean;
+	readonly maxDelete?: number;
 	readonly perms?: boolean;
 	readonly widen?: boolean;
 	readonly executability?: boolean;
@@ -193,6 +196,10 @@ export const planApply = (
 	into: UnpackDirectory,
 	signal: AbortSignal,
 ): Proposal => {
+	if (flags.delete === true && top === '' && flags.preserveRoot !== false)
+		throw new HekafsError('HEKAFS_REFUSED', `--delete would apply to the whole filesystem, ${root}`, {
+			remedy: 'Nothing was changed. Check PATH. If it is correct, add --no-preserve-root.',
+		});
 	const own = addDigests(directory, entries, () => true, signal, false);
 	const toRelative = (path: BytePath): BytePath =>
 		assumeBytePath(top === '' ? path : path.slice(top.length + 1));
@@ -218,6 +225,13 @@ export const planApply = (
 		[...current.keys()].filter(isUnmanaged).flatMap(path => [path, ...listAncestors(path)]),
 	);
 	const changes = plan.changes.filter(({what, path}) => what !== 'remove' || !preserved.has(path));
+	const removed = changes.flatMap(({what, path}) => (what === 'remove' ? [displayPath(path)] : []));
+	if (removed.length > (flags.maxDelete ?? Infinity))
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`--delete would remove ${formatCount(removed.length, 'entry', 'entries')}, but --max-delete is ${flags.maxDelete!}:${formatList(removed.sort())}`,
+			{remedy: 'Nothing was changed. Check SOURCE and PATH, or raise the limit.'},
+		);
 	for (const {what, kind, path} of changes)
 		try {
 			if (what === 'remove') continue;

@@ -155,6 +155,11 @@ const addReviewOptions = (command: Command): Command =>
 			.option('--yes', 'skip the confirmation'),
 	);
 
+const parseMaxDelete = (text: string): number => {
+	if (/^\d{1,9}$/.test(text)) return Number(text);
+	throw new HekafsError('HEKAFS_USAGE', `invalid --max-delete '${text}': expected a number`);
+};
+
 /** Registers `hfs_config apply`. */
 export const registerApply: RegisterCommand = (program, context) => {
 	addReviewOptions(program.command('apply'))
@@ -165,6 +170,12 @@ export const registerApply: RegisterCommand = (program, context) => {
 		)
 		.argument('<path>', 'the directory in the config filesystem; created if it is missing')
 		.option('--delete', 'also remove what is not in SOURCE')
+		.option(
+			'--max-delete <count>',
+			'change nothing if more files and directories would be removed',
+			parseMaxDelete,
+		)
+		.option('--no-preserve-root', 'allow --delete if PATH is the root of the filesystem')
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
 		.option('--widen', 'let --perms give group and others more access to existing files')
 		.option('--no-executability', 'keep the executable bits of existing files')

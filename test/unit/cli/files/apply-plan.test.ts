@@ -158,3 +158,23 @@ test('--perms gives group and others more access only with --widen', async t => 
 		'adjust p/d 711',
 	]);
 });
+
+test('--delete needs --no-preserve-root for the root', async t => {
+	const cwd = prepare(t, 'touch src/f root/f');
+	await t.throwsAsync(plan(cwd, {delete: true}, {top: ''}), {
+		code: 'HEKAFS_REFUSED',
+		message: /whole filesystem/,
+	});
+	t.deepEqual(await plan(cwd, {delete: true, preserveRoot: false}, {top: ''}), ['remove p -']);
+	t.deepEqual(await plan(cwd, {}, {top: ''}), []);
+});
+
+test('--max-delete counts removed files and directories', async t => {
+	const cwd = prepare(t, 'mkdir root/p/d root/p/.git; touch root/p/d/f');
+	for (const maxDelete of [0, 1])
+		await t.throwsAsync(plan(cwd, {delete: true, maxDelete}), {
+			code: 'HEKAFS_REFUSED',
+			message: /remove 2 entries/,
+		});
+	t.deepEqual(await plan(cwd, {delete: true, maxDelete: 2}), ['remove p/d/f -', 'remove p/d -']);
+});
