@@ -65,6 +65,7 @@ const HOMES = {
 	commander: ['cli', 'daemon'],
 	execa: ['system/subprocess/command.ts'],
 	'fast-xml-parser': ['discovery/peer-status.ts'],
+	ignore: ['store/transaction/exclusions.ts'],
 	koffi: ['system/posix/libc.ts'],
 	leven: ['daemon/settings/config-sources.ts'],
 	'lru-cache': [

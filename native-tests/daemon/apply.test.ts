@@ -169,6 +169,14 @@ nativeTest(
 		t.is(await sh('rmdir mnt/p/added; cat mnt/p/f'), 'one\n');
 		await race(apply, 0, 'mkdir mnt/elsewhere');
 		t.is(await sh('cat mnt/p/f'), 'two\n');
+		const excluding = `hfs apply src/p p --delete --exclude '*.pid' --exclude /run/`;
+		const approved = await json(`echo three >src/p/f; echo 1 >mnt/p/a.pid; ${excluding} --dry-run`);
+		await race(
+			`echo 2 >>mnt/p/a.pid; ${excluding} --yes --if-match ${approved.digest}`,
+			0,
+			'echo 3 >>mnt/p/a.pid; mkdir mnt/p/run',
+		);
+		t.is(await sh('cat mnt/p/f mnt/p/a.pid; rm -r mnt/p/a.pid mnt/p/run'), 'three\n1\n2\n3\n');
 		t.regex(await sh('hfs apply src "$PWD/mnt/" --delete --dry-run', 6), /--no-preserve-root/);
 		const limited = 'hfs apply src . --delete --no-preserve-root --dry-run --max-delete';
 		t.regex(await sh(`${limited} 0`, 6), /remove 1 entry, but --max-delete is 0:\s+elsewhere/);

@@ -6,6 +6,7 @@ import {aclError, addDigests, mayBeSame} from '../../store/backup/restore.ts';
 import {METADATA_DIRECTORY, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {type IsExcluded, NOTHING_EXCLUDED} from '../../store/transaction/exclusions.ts';
 import {isUnmanaged} from '../../store/transaction/manifest.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError, describeCauses} from '../../system/errors.ts';
@@ -41,6 +42,7 @@ export interface LocalSource {
 	readonly top: BytePath;
 	/** Relative to `directory`. */
 	readonly entries: TreeScan;
+	readonly isExcluded?: IsExcluded;
 	/** As in `ExtractedArchive`. Default: all directories. */
 	readonly listed?: ReadonlySet<BytePath> | undefined;
 }
@@ -53,13 +55,19 @@ const PATHS_SHOWN = 10;
 const NO_TIME = {sec: 0n, nsec: 0};
 
 /** Scans a path and its ancestors, without the contents of what apply leaves alone. Throws as `scanTree`. */
-export const scanTarget = async (root: string, top: BytePath, signal: AbortSignal): Promise<TreeScan> => {
+export const scanTarget = async (
+	root: string,
+	top: BytePath,
+	signal: AbortSignal,
+	isExcluded = NOTHING_EXCLUDED,
+): Promise<TreeScan> => {
 	requireUnreserved(top);
 	const current = await scanTree(root, {
 		signal,
 		top,
 		includes: path =>
 			path !== METADATA_DIRECTORY &&
+			!isExcluded(getParentPath(path), true) &&
 			(!isUnmanaged(getParentPath(path)) || isWithin(top, getParentPath(path))),
 	});
 	const blocked = listAncestors(top).find(path => (current.get(path)?.kind ?? 'directory') !== 'directory');
@@ -74,23 +82,30 @@ export const wrongTypeError = (path: BytePath, type: string): HekafsError =>
 	});
 
 /**
- * Scans a local directory, without `.git`.
+ * Scans a local directory, without `.git` and the excluded entries.
  * @throws HekafsError HEKAFS_USAGE if it cannot be read; HEKAFS_REFUSED for a special file or a reserved name.
  */
 export const scanSource = async (
 	directory: string,
 	top: BytePath,
 	signal: AbortSignal,
+	isExcluded = NOTHING_EXCLUDED,
 ): Promise<LocalSource> => {
-	const entries = await scanTree(directory, {
+	const found = await scanTree(directory, {
 		signal,
-		includes: path => !isUnmanaged(joinPath(top, path)),
+		includes: path =>
+			!isUnmanaged(joinPath(top, path)) && !isExcluded(getParentPath(joinPath(top, path)), true),
 	}).catch((error: unknown) => {
 		signal.throwIfAborted();
 		throw new HekafsError('HEKAFS_USAGE', describeCauses(error), {
 			remedy: 'Check that the directory exists and is readable.',
 		});
 	});
+	const entries = new Map(
+		[...found].filter(
+			([path, {kind}]) => path === '' || !isExcluded(joinPath(top, path), kind === 'directory'),
+		),
+	);
 	for (const [path, {kind}] of entries) {
 		requireUnreserved(joinPath(top, path));
 		if (kind === 'other')
@@ -100,7 +115,7 @@ export const scanSource = async (
 				{remedy: 'Move it out of the tree. Devices, FIFOs and sockets are not supported.'},
 			);
 	}
-	return {directory, top, entries};
+	return {directory, top, entries, isExcluded};
 };
 
 /** @throws HekafsError HEKAFS_REFUSED if an entry has a POSIX ACL. */
@@ -190,7 +205,7 @@ const assignAccess = (
  *   need a further option.
  */
 export const planApply = (
-	{directory, top, entries, listed}: LocalSource,
+	{directory, top, entries, listed, isExcluded = NOTHING_EXCLUDED}: LocalSource,
 	{root, current}: {readonly root: string; readonly current: TreeScan},
 	flags: CopyFlags,
 	into: UnpackDirectory,
@@ -221,8 +236,20 @@ export const planApply = (
 	);
 	const plan = planRestore(proposed, withoutIdentity(digested), flags.delete === true);
 	requireNothingInTheWay(plan, 'the source');
+	const excluded = [...current].flatMap(([path, {kind}]) =>
+		isExcluded(path, kind === 'directory') ? [path] : [],
+	);
+	for (const path of excluded.flatMap(each => [each, ...listAncestors(each)]))
+		if (proposed.has(path) && proposed.get(path)!.kind !== current.get(path)!.kind)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`${displayPath(path)} is or contains an excluded entry, but has another type in the source`,
+				{
+					remedy: 'Nothing was changed. Move it away, or change --exclude.',
+				},
+			);
 	const preserved = new Set(
-		[...current.keys()].filter(isUnmanaged).flatMap(path => [path, ...listAncestors(path)]),
+		[...[...current.keys()].filter(isUnmanaged), ...excluded].flatMap(path => [path, ...listAncestors(path)]),
 	);
 	const changes = plan.changes.filter(({what, path}) => what !== 'remove' || !preserved.has(path));
 	const removed = changes.flatMap(({what, path}) => (what === 'remove' ? [displayPath(path)] : []));

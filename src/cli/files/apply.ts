@@ -9,6 +9,7 @@ import {type StatusReport} from '../../membership/report.ts';
 import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {compileExclusions} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, HekafsError} from '../../system/errors.ts';
 import {isWithin, toBytePath} from '../../system/util/byte-path.ts';
@@ -48,6 +49,7 @@ interface ReviewFlags extends DeployFlags {
 
 interface ApplyFlags extends ReviewFlags, CopyFlags {
 	readonly ifMatch?: string;
+	readonly exclude?: readonly string[];
 }
 
 /** The first bytes of a compressed stream, in hexadecimal (RFC 1952, RFC 8878, and magic(5) for the others). */
@@ -124,16 +126,17 @@ const apply = async (
 	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
 	const takesAccess = flags.perms === true || flags.owner === true;
 	using extracted = isDirectory ? undefined : await extractSource(source, signal, takesAccess);
-	const local = await scanSource(extracted?.tree ?? source, top, signal);
+	const isExcluded = await compileExclusions(top, flags.exclude);
+	const local = await scanSource(extracted?.tree ?? source, top, signal, isExcluded);
 	if (takesAccess && isDirectory) requireNoAcls(local);
 	if (flags.delete === true && local.entries.size === 1)
 		throw new HekafsError('HEKAFS_REFUSED', 'the source is empty, so --delete would remove everything', {
 			remedy: 'Nothing was changed. Check the source, or use rm -r.',
 		});
-	const current = await scanTarget(root, top, signal);
+	const current = await scanTarget(root, top, signal, isExcluded);
 	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
 	const stamps = [...current].flatMap(([path, entry]) =>
-		isWithin(path, top) ? [path, formatStamp(entry)] : [],
+		isWithin(path, top) && !isExcluded(path, entry.kind === 'directory') ? [path, formatStamp(entry)] : [],
 	);
 	const digest = createHash('sha256')
 		.update([top, ...stamps].join('\0'))
@@ -142,7 +145,10 @@ const apply = async (
 	if (digest !== (flags.ifMatch ?? digest))
 		throw await conflictError(context, [top], `it had the digest ${flags.ifMatch!}`);
 	using copies = new UnpackDirectory();
-	const proposal = planApply({...local, listed: extracted?.listed}, {root, current}, flags, copies, signal);
+	const proposal = {
+		...planApply({...local, listed: extracted?.listed}, {root, current}, flags, copies, signal),
+		exclude: flags.exclude,
+	};
 	const deployment = await review(context, report, proposal, 'apply', flags);
 	if (flags.dryRun === true) printText(context, `Digest for --if-match: ${digest}\n`);
 	return reportDeployment(context, proposal, deployment, {digest});
@@ -176,6 +182,11 @@ export const registerApply: RegisterCommand = (program, context) => {
 			parseMaxDelete,
 		)
 		.option('--no-preserve-root', 'allow --delete if PATH is the root of the filesystem')
+		.option(
+			'--exclude <pattern>',
+			'leave paths alone that match this gitignore(5) pattern; may be repeated',
+			(pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
+		)
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
 		.option('--widen', 'let --perms give group and others more access to existing files')
 		.option('--no-executability', 'keep the executable bits of existing files')

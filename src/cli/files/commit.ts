@@ -31,7 +31,7 @@ const MESSAGE_MAX_CHARS = 200;
 const CONFLICTS_SHOWN = 10;
 
 /** A change that is ready to be committed. */
-export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 'conflicts'> {
+export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 'conflicts' | 'exclude'> {
 	/** Contains all changes, except for the creation of its ancestors. */
 	readonly top: BytePath;
 	readonly changes: readonly RestoreAction[];
@@ -152,6 +152,7 @@ export const commitProposal = async (
 		times,
 		changes,
 		conflicts: proposal.conflicts,
+		exclude: proposal.exclude,
 		top: pathToBytes(top).toString(),
 		author: sanitizeText(`${process.env['SUDO_USER'] ?? 'root'}@${hostname()}`),
 		message: sanitizeText(message.trim().replaceAll(/\s+/g, ' ').slice(0, MESSAGE_MAX_CHARS)),

@@ -65,6 +65,7 @@ export const CONTROL_ENDPOINTS = {
 			source: nonEmpty,
 			times: z.enum(['none', 'files', 'all']),
 			conflicts: z.enum(['tree', 'paths', 'skip']),
+			exclude: z.array(text).readonly().optional(),
 			changes: z
 				.array(
 					z.object({

@@ -16,6 +16,7 @@ import {isErrno} from '../../system/posix/errno.ts';
 import {lookUp} from '../mirror/source.ts';
 import {listNames, readRecordAt} from '../mirror/store.ts';
 import {METADATA_DIRECTORY} from '../lease/protocol.ts';
+import {compileExclusions} from './exclusions.ts';
 import {formatStamp, type TransactionRequest, isUnmanaged} from './manifest.ts';
 import {TransactionVolume, withDirectory, mapSettled, requireMissing} from './volume.ts';
 
@@ -64,14 +65,21 @@ const compareWithMirror = async (
  * @throws HekafsError as `Backing.call`.
  */
 export const compareTree = async (
-	volume: TransactionVolume,
+	volume: Pick<TransactionVolume, 'forEach'>,
 	request: TransactionRequest,
 	proveMirror: () => Promise<ProvedMirror | undefined>,
 ): Promise<{readonly changed: ReadonlySet<BytePath>; readonly found: ReadonlyMap<BytePath, Buffer>}> => {
 	const [expected, top] = [new Map(request.expected), toBytePath(Buffer.from(request.top))];
 	const wasDirectory = (path: BytePath): boolean => expected.get(path)?.startsWith('directory') === true;
+	const matches = await compileExclusions(top, request.exclude);
+	// A listing does not give the type of a new entry.
+	const isExcluded = (path: BytePath): boolean =>
+		expected.has(path) ? matches(path, wasDirectory(path)) : matches(path, false) || matches(path, true);
 	const isGuarded = (path: BytePath): boolean =>
-		request.conflicts === 'tree' && isWithin(path, top) && (path === top || !isUnmanaged(path));
+		request.conflicts === 'tree' &&
+		isWithin(path, top) &&
+		(path === top || !isUnmanaged(path)) &&
+		!isExcluded(path);
 	const paths = new Set([...expected.keys()].filter(isGuarded));
 	const listings = new Set([...paths].filter(wasDirectory));
 	// The servers provide whatever the mirror cannot.

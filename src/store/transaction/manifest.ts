@@ -36,6 +36,8 @@ export interface TransactionRequest extends Pick<TransactionNote, 'verb' | 'top'
 	 * one of its directories has. `skip`: omit the changes of those paths instead.
 	 */
 	readonly conflicts: 'tree' | 'paths' | 'skip';
+	/** Patterns for `compileExclusions`. `tree` ignores changes of the paths that they match. */
+	readonly exclude?: readonly string[] | undefined;
 }
 
 /** Holds the locks of the hfs_* scripts. A transaction must neither break a lock nor bring one back. */

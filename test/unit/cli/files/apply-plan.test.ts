@@ -13,6 +13,7 @@ import {
 } from '../../../../src/cli/files/apply-plan.ts';
 import {extractSource} from '../../../../src/cli/files/apply.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
+import {compileExclusions} from '../../../../src/store/transaction/exclusions.ts';
 import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
 
 const {signal} = new AbortController();
@@ -52,11 +53,12 @@ const prepare = (t: ExecutionContext, script: string): string => {
 const plan = async (
 	cwd: string,
 	flags: CopyFlags,
-	{top = 'p', listed}: {top?: string; listed?: ReadonlySet<BytePath>} = {},
+	{top = 'p', listed, exclude}: {top?: string; exclude?: string[]; listed?: ReadonlySet<BytePath>} = {},
 ) => {
 	const [root, path] = [join(cwd, 'root'), assumeBytePath(top)];
-	const local = await scanSource(join(cwd, 'src'), path, signal);
-	const current = await scanTarget(root, path, signal);
+	const isExcluded = await compileExclusions(path, exclude);
+	const local = await scanSource(join(cwd, 'src'), path, signal, isExcluded);
+	const current = await scanTarget(root, path, signal, isExcluded);
 	using copies = new UnpackDirectory(cwd);
 	const {changes, proposed} = planApply({...local, listed}, {root, current}, flags, copies, signal);
 	return changes.map(each => `${each.what} ${each.path} ${proposed.get(each.path)?.mode.toString(8) ?? '-'}`);
@@ -177,4 +179,29 @@ test('--max-delete counts removed files and directories', async t => {
 			message: /remove 2 entries/,
 		});
 	t.deepEqual(await plan(cwd, {delete: true, maxDelete: 2}), ['remove p/d/f -', 'remove p/d -']);
+});
+
+test('excluded paths are neither copied nor removed, and keep their directories', async t => {
+	const cwd = prepare(
+		t,
+		`mkdir src/run; mkfifo src/run/fifo src/fifo.pid; echo new | tee src/a.pid src/keep.pid >src/...
+		cd root/p; mkdir -p run old/run status; touch a.pid keep.pid ... B.PID grün run/f old/run/f status/b.pid status/f`,
+	);
+	t.deepEqual(await plan(cwd, {delete: true}, {exclude: ['*.pid', '!keep.pid', '/run/', 'grün']}), [
+		'replace p/... 644',
+		'replace p/keep.pid 644',
+		'remove p/status/f -',
+		'remove p/old/run/f -',
+		'remove p/old/run -',
+		'remove p/old -',
+		'remove p/B.PID -',
+	]);
+});
+
+test('refuses to replace an excluded entry or its directory', async t => {
+	const cwd = prepare(t, 'touch src/d; mkdir root/p/d; touch root/p/d/a.pid');
+	for (const pattern of ['d/', '*.pid'])
+		await t.throwsAsync(plan(cwd, {delete: true}, {exclude: [pattern]}), {
+			message: /^p\/d is or contains an excluded/,
+		});
 });
