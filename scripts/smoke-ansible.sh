@@ -70,7 +70,8 @@ must "check mode changes nothing" h2 'grep old /etc/hekafs/proxy/routes'
 deploy "the directory is deployed" --diff
 printed "one host reports a change" 1 'changed=1'
 must "h2 has the new release and its message" h2 'cd /etc/hekafs/proxy && grep new routes && grep new key && [ ! -e extra ] && hfs_config log | grep "new routes"'
-deploy "the deployment runs again"
+must "a status file is added" h1 'echo 1 >/etc/hekafs/proxy/proxy.pid'
+deploy "the deployment runs again" -e '{"hekafs_deploy_exclude": ["*.pid"], "hekafs_deploy_max_delete": 0}'
 unchanged "nothing is deployed twice"
 play "h3 is retired" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'

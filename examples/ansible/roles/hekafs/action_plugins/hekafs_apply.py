@@ -11,11 +11,13 @@ import tarfile
 from ansible.errors import AnsibleActionFail
 from ansible.plugins.action import ActionBase
 
-SWITCHES = ('delete', 'perms', 'wait', 'rollback_on_failure')
+SWITCHES = ('delete', 'no_preserve_root', 'perms', 'widen', 'no_executability', 'wait', 'rollback_on_failure')
 VALUES = ('message', 'timeout')
 ARGUMENTS = {
     'src': {'type': 'path', 'required': True},
     'dest': {'type': 'str', 'required': True},
+    'exclude': {'type': 'list', 'elements': 'str', 'default': []},
+    'max_delete': {'type': 'int'},
     **{name: {'type': 'bool'} for name in SWITCHES},
     **{name: {'type': 'str'} for name in VALUES},
 }
@@ -42,6 +44,9 @@ class ActionModule(ActionBase):
         archive = pack_directory(self._find_needle('files', args['src']))
         options = [f'--{name.replace("_", "-")}' for name in SWITCHES if args[name]]
         options += [f'--{name}={args[name]}' for name in VALUES if args[name]]
+        options += [f'--exclude={pattern}' for pattern in args['exclude'] or []]
+        if args['max_delete'] is not None:
+            options.append(f'--max-delete={args["max_delete"]}')
 
         def run_apply(*more):
             command = shlex.join(['hfs_config', 'apply', *options, *more, '--', '-', args['dest']])

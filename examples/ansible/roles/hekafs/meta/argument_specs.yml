@@ -29,9 +29,25 @@ argument_specs:
       hekafs_deploy_delete:
         type: bool
         description: Also remove files that are not in the source.
+      hekafs_deploy_max_delete:
+        type: int
+        description: Fail if more files and directories would be removed.
+      hekafs_deploy_no_preserve_root:
+        type: bool
+        description: Allow removals if the destination is the root of the filesystem.
+      hekafs_deploy_exclude:
+        type: list
+        elements: str
+        description: A list of gitignore patterns for paths to leave alone.
       hekafs_deploy_perms:
         type: bool
         description: Take the modes from the source, also for existing files.
+      hekafs_deploy_widen:
+        type: bool
+        description: Allow those modes to give group and others more access.
+      hekafs_deploy_no_executability:
+        type: bool
+        description: Keep the executable bits of existing files.
       hekafs_deploy_wait:
         type: bool
         description: Wait for the hooks on all nodes, and fail if one fails.
