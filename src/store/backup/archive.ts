@@ -67,8 +67,11 @@ const LIST = [
 	// bsdtar and Python write pax keywords that GNU tar does not know.
 	'--warning=no-unknown-keyword',
 ];
-/** These append `+` or `*` to the mode of a member that has an ACL, as `tar --acls` or `tar --xattrs` stores it. */
-const MARK_ACLS = ['--acls', '--xattrs', '--xattrs-include=system.posix_acl_*'];
+/**
+ * Spaces in names are escaped, because tar pads the time with spaces. The other options append `+` or `*` to the mode of
+ * a member that has an ACL, as `tar --acls` or `tar --xattrs` stores it.
+ */
+const FOR_PARSING = ['--quote-chars= ', '--acls', '--xattrs', '--xattrs-include=system.posix_acl_*'];
 /** The options with which tar restores all attributes. */
 export const EXTRACT = [
 	'--extract',
@@ -90,6 +93,9 @@ const keepOpenOptions = (fd: number) =>
 		autoClose: false,
 		fs: {...fs, close: (_fd: number, done?: (error: null) => void) => done?.(null)},
 	}) as const;
+
+const isClosedPipe = (error: Error): boolean =>
+	hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE');
 
 /** Where and how an archive is written. */
 export interface ArchiveTarget {
@@ -130,9 +136,7 @@ export const writeStream = async (
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
 			remedy: 'Free some space or choose another location. The partial archive was removed.',
 		});
-	const cause = streams.find(
-		error => !hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE'),
-	);
+	const cause = streams.find(error => !isClosedPipe(error));
 	if (cause !== undefined) throw cause;
 	// The subprocesses before the one that failed have only lost their pipe.
 	const failed = subprocesses.at(-1);
@@ -221,8 +225,13 @@ const pipeThroughTar = async (
 			tail = Buffer.concat([tail, chunk]).subarray(-END_OF_ARCHIVE.length);
 		});
 		const filters: Filter[] = identity === undefined ? [] : [['age', '--decrypt', `--identity=${identity}`]];
+		// bsdtar pads a compressed stream with zeros. zstd passes them on with -f, and bzip2 exits without reading them.
 		if (compression !== 'none')
-			filters.push(compression === 'gzip' ? createGunzip() : [compression, '-q', '-d', '-c']);
+			filters.push(
+				compression === 'gzip'
+					? createGunzip()
+					: [compression, '-d', '-c', ...(compression === 'zstd' ? ['-q', '-f'] : [])],
+			);
 		const {streams, subprocesses} = await runFilters(
 			createReadStream('', keepOpenOptions(fd)),
 			filters,
@@ -246,7 +255,9 @@ const pipeThroughTar = async (
 				},
 			);
 		if (failed !== undefined) throw damagedArchiveError(file, firstLines(failed.stderr));
-		if (streams[0] !== undefined) throw damagedArchiveError(file, streams[0].message);
+		const isPadded = compression === 'bzip2' && subprocesses.length === 0;
+		const broken = streams.find(error => !isPadded || !isClosedPipe(error));
+		if (broken !== undefined) throw damagedArchiveError(file, broken.message);
 		// tar prints no warnings for an intact HekaFS backup.
 		if (ended.code !== 0 || ended.stderr !== '') throw damagedArchiveError(file, firstLines(ended.stderr));
 		if (!tail.equals(END_OF_ARCHIVE)) throw damagedArchiveError(file, 'it is truncated');
@@ -258,12 +269,12 @@ const pipeThroughTar = async (
 
 /**
  * Lists the members of an archive as lines of `tar --list --verbose`. Reads the whole archive.
- * @param marksAcls Needed for `findAclMember`.
+ * @param isParsed Whether the lines are for the functions below, and not for display.
  * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged or cannot be decrypted; HEKAFS_USAGE if it cannot
  *   be opened; HEKAFS_PROGRAM_MISSING.
  */
-export const listArchive = async (source: ArchiveSource, marksAcls = false): Promise<readonly string[]> =>
-	(await pipeThroughTar(source, marksAcls ? [...LIST, ...MARK_ACLS] : LIST))
+export const listArchive = async (source: ArchiveSource, isParsed = false): Promise<readonly string[]> =>
+	(await pipeThroughTar(source, isParsed ? [...LIST, ...FOR_PARSING] : LIST))
 		.split('\n')
 		.filter(line => line !== '');
 
@@ -281,7 +292,7 @@ export const unpackArchive = async (
 };
 
 /** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
-const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? (.*)$/s;
+const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? +(.*)$/s;
 
 const FORBIDDEN_TYPES: Readonly<Record<string, string>> = {
 	b: 'a block device',

@@ -105,9 +105,9 @@ export const extractSafely = async (
 	source: ArchiveSource,
 	{withXattrs = true, refusesAcls = true} = {},
 ): Promise<ExtractedArchive> => {
-	const members = await listArchive(source, refusesAcls);
+	const members = await listArchive(source, true);
 	const withAcl = findAclMember(members);
-	if (withAcl !== undefined) throw aclError(`${withAcl} in ${source.file}`);
+	if (refusesAcls && withAcl !== undefined) throw aclError(`${withAcl} in ${source.file}`);
 	const problems = findUnsafeMembers(members);
 	if (problems.length > 0)
 		throw new HekafsError(

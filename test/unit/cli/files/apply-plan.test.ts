@@ -72,18 +72,29 @@ with tarfile.open("a", "w", format=tarfile.PAX_FORMAT) as archive:
 for (const [title, script] of Object.entries({
 	xz: 'touch f; tar -cJf a f',
 	bzip2: 'touch f; tar -cjf a f',
+	...Object.fromEntries(
+		['gzip', 'zstd', 'xz', 'bzip2'].map(name => [
+			`${name} and padding`,
+			`touch f; tar -c f | ${name} >a; truncate -s 200K a`,
+		]),
+	),
 	'a first name that resembles bzip2': 'touch BZh9 f; tar -cf a BZh9 f',
 	'unknown pax keywords': packWithHeaders({hdrcharset: 'BINARY', 'LIBARCHIVE.creationtime': '1'}),
 	'an extended attribute that cannot be set': packWithHeaders({'SCHILY.xattr.security.capability': 'x'}),
 }))
-	test(`extracts an archive with ${title}`, async t => {
+	test.serial(`extracts an archive with ${title}`, async t => {
 		using extracted = await extractSource(join(prepare(t, script), 'a'), signal);
 		t.is(readFileSync(join(extracted.tree, 'f'), 'utf8'), '');
 	});
 
-test('rejects truncated xz and bzip2 archives', async t => {
-	for (const option of ['J', 'j']) {
-		const cwd = prepare(t, `touch f; tar -c${option} f | head -c -4 >a`);
+test('rejects a reserved name after a member with a longer time', async t => {
+	const cwd = prepare(t, 'touch -d @1.5 f; touch -d @1 .hekafs; tar -cf a --format=pax f .hekafs');
+	await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {code: 'HEKAFS_REFUSED'});
+});
+
+test('rejects truncated compressed archives', async t => {
+	for (const name of ['gzip', 'zstd', 'xz', 'bzip2']) {
+		const cwd = prepare(t, `touch f; tar -c f | ${name} | head -c -4 >a`);
 		await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {message: /damaged/});
 	}
 });
@@ -91,10 +102,11 @@ test('rejects truncated xz and bzip2 archives', async t => {
 test('tells the directories that an archive lists from their parents', async t => {
 	const cwd = prepare(
 		t,
-		String.raw`cd src; mkdir -p d/e "$(printf 'odd\n\\101\377')"; tar -cf ../a ./d/e odd*`,
+		String.raw`cd src; mkdir -p d/e ' x' "$(printf 'odd\n\\101\377')"; touch -d @1.5 d/e; touch -d @1 odd* ' x'
+		tar -cf ../a --format=pax --no-unquote ./d/e odd* ' x'`,
 	);
 	using extracted = await extractSource(join(cwd, 'a'), signal);
-	t.deepEqual([...extracted.listed].map(String), ['d/e', 'odd\n\\101\xFF']);
+	t.deepEqual([...extracted.listed].map(String), ['d/e', 'odd\n\\101\xFF', ' x']);
 });
 
 test('takes no mode from a directory that an archive does not list', async t => {
