@@ -100,14 +100,10 @@ nativeTest(
 		await sh('rm first/other mnt/deep/p/other; echo later | tee first/a >mnt/deep/p/a');
 		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a changed since/);
 		await sh('diff -r --no-dereference first mnt/deep/p');
-		t.is(
-			await sh('chmod +x first/a; hfs apply first deep/p --yes >stdout; stat -c %a mnt/deep/p/a'),
-			'755\n',
-		);
-		t.is(
-			await sh('umask 077; tar -C first -cJ d/f | hfs apply - q --yes >stdout; stat -c %a mnt/q/d'),
-			'755\n',
-		);
+		await sh('chmod +x first/a; hfs apply first deep/p --yes');
+		t.is(await sh('stat -c %a mnt/deep/p/a'), '755\n');
+		await sh('umask 077; tar -C first -cJ d/f | hfs apply - q --yes');
+		t.is(await sh('stat -c %a mnt/q/d'), '755\n');
 	},
 );
 

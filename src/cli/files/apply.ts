@@ -199,10 +199,10 @@ All nodes see all changes or none. Nothing is changed if a validator rejects a
 file, or if PATH changes after the comparison; the exit code is then 6. It is 1
 if a hook fails with --wait.
 
-Existing files keep their owner, mode and extended attributes, but are
-executable if they are in SOURCE. New files belong to root, and have their mode
-in SOURCE without write access for group and others. --perms and --owner refuse
-a SOURCE with ACLs. .git is skipped, and symbolic links are not followed.
+Existing files keep their owner, mode and extended attributes, except that the
+executable bit follows SOURCE. New files belong to root, and have their mode in
+SOURCE without write access for group and others. --perms and --owner refuse a
+SOURCE with ACLs. .git is skipped, and symbolic links are not followed.
 
 Examples: review and deploy a checkout; deploy a commit unattended
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --wait
