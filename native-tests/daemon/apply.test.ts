@@ -8,6 +8,8 @@ import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
+/** `u::rw,u:1000:r,g::-,m::r,o::-` in the format of linux/posix_acl_xattr.h. */
+const ACL_HEX = '0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
 const NEEDS = ['root', 'fuse', 'attr'] as const;
 
 /**
@@ -62,7 +64,8 @@ soakTest(NEEDS, 'apply changes only the files that differ, and their access only
 	t.is(await sh(ACCESS), '600 12:34\n755 0:0\n');
 	t.is(await sh('cat mnt/p/key mnt/p/extra; ls -A mnt/p/.git'), 'new\n');
 	t.regex(await sh('hfs apply src p'), /^Nothing to change/);
-	await sh('hfs apply src p --yes --perms');
+	t.regex(await sh('hfs apply src p --yes --perms', 6), /p\/key: 600 -> 644/);
+	await sh('hfs apply src p --yes --perms --widen');
 	t.is(await sh(ACCESS), '644 12:34\n777 0:0\n');
 	await sh('chmod 400 src/key; hfs apply src p --yes --owner --delete');
 	t.is(await sh(ACCESS), '644 56:78\n777 56:78\n');
@@ -99,6 +102,10 @@ nativeTest(
 		t.is(await sh('cd mnt/deep/p; cat a; find . | LC_ALL=C sort'), 'ONE\n.\n./a\n./d\n./d/added\n');
 		t.regex(await sh(`hfs undo ${first.id} --yes`, 6), /deep\/p\/a, .* changed since[^]*--force/);
 		await sh(`hfs undo ${first.id} --yes --force; test ! -e mnt/deep`);
+		await sh('hfs apply first deep/p --yes; chmod +x first/a; hfs apply first deep/p --yes');
+		t.is(await sh('stat -c %a mnt/deep/p/a'), '755\n');
+		await sh('umask 077; tar -C first -cJ d/f | hfs apply - q --yes');
+		t.is(await sh('stat -c %a mnt/q/d'), '755\n');
 	},
 );
 
@@ -138,6 +145,11 @@ nativeTest(
 		const {sh, json} = await start(t, daemon);
 		t.regex(await sh('hfs init --from src', 6), /is empty/);
 		await sh(
+			`mkdir acl; touch acl/key; setfattr -n system.posix_acl_access -v 0x${ACL_HEX} acl/key; tar --acls -cf acl.tar acl`,
+		);
+		for (const command of ['init --from acl', 'apply acl p --owner --yes', 'apply acl.tar p --perms --yes'])
+			t.regex(await sh(`hfs ${command}`, 6), /acl\/key.* has an ACL/);
+		await sh(
 			'mkdir -m 2751 src/p; echo one >src/p/f; chmod 660 src/p/f; ln -s f src/p/link; chown -hR 12:34 src/p',
 		);
 		const race = async (script: string, exitCode: number, other: string): Promise<string> =>
@@ -155,6 +167,18 @@ nativeTest(
 		t.is(await sh('rmdir mnt/p/added; cat mnt/p/f'), 'one\n');
 		await race(apply, 0, 'mkdir mnt/elsewhere');
 		t.is(await sh('cat mnt/p/f'), 'two\n');
+		const excluding = `hfs apply src/p p --delete --exclude '*.pid' --exclude /run/`;
+		const approved = await json(`echo three >src/p/f; echo 1 >mnt/p/a.pid; ${excluding} --dry-run`);
+		await race(
+			`echo 2 >>mnt/p/a.pid; ${excluding} --yes --if-match ${approved.digest}`,
+			0,
+			'echo 3 >>mnt/p/a.pid; mkdir mnt/p/run',
+		);
+		t.is(await sh('cat mnt/p/f mnt/p/a.pid; rm -r mnt/p/a.pid mnt/p/run'), 'three\n1\n2\n3\n');
+		t.regex(await sh('hfs apply src "$PWD/mnt/" --delete --dry-run', 6), /--no-preserve-root/);
+		const limited = 'hfs apply src . --delete --no-preserve-root --dry-run --max-delete';
+		t.regex(await sh(`${limited} 0`, 6), /remove 1 entry, but --max-delete is 0:\s+elsewhere/);
+		t.regex(await sh(`${limited} 1`), /^1 change would be made/m);
 	},
 );
 

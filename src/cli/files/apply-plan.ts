@@ -2,13 +2,16 @@
 import {mkdirSync} from 'node:fs';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
-import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
+import {aclError, addDigests, mayBeSame} from '../../store/backup/restore.ts';
 import {METADATA_DIRECTORY, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {type IsExcluded, NOTHING_EXCLUDED} from '../../store/transaction/exclusions.ts';
 import {isUnmanaged} from '../../store/transaction/manifest.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError, describeCauses} from '../../system/errors.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {getxattr} from '../../system/posix/xattr.ts';
 import {
 	assumeBytePath,
 	getParentPath,
@@ -18,13 +21,18 @@ import {
 	type BytePath,
 	listAncestors,
 } from '../../system/util/byte-path.ts';
+import {formatCount} from '../format.ts';
 import {requireNothingInTheWay, type Proposal, requireUnreserved} from './commit.ts';
 import {listParents} from './past-plan.ts';
 
 /** The options of the same names of `hfs_config apply`. */
 export interface CopyFlags {
 	readonly delete?: boolean;
+	readonly preserveRoot?: boolean;
+	readonly maxDelete?: number;
 	readonly perms?: boolean;
+	readonly widen?: boolean;
+	readonly executability?: boolean;
 	readonly owner?: boolean;
 }
 
@@ -34,21 +42,32 @@ export interface LocalSource {
 	readonly top: BytePath;
 	/** Relative to `directory`. */
 	readonly entries: TreeScan;
+	readonly isExcluded?: IsExcluded;
+	/** As in `ExtractedArchive`. Default: all directories. */
+	readonly listed?: ReadonlySet<BytePath> | undefined;
 }
 
 const SET_GROUP_ID = 0o2000;
 /** `git archive` makes files group-writable. */
 const NEW_MODE_MASK = 0o755;
+const ACL_XATTRS = ['system.posix_acl_access', 'system.posix_acl_default'];
+const PATHS_SHOWN = 10;
 const NO_TIME = {sec: 0n, nsec: 0};
 
 /** Scans a path and its ancestors, without the contents of what apply leaves alone. Throws as `scanTree`. */
-export const scanTarget = async (root: string, top: BytePath, signal: AbortSignal): Promise<TreeScan> => {
+export const scanTarget = async (
+	root: string,
+	top: BytePath,
+	signal: AbortSignal,
+	isExcluded = NOTHING_EXCLUDED,
+): Promise<TreeScan> => {
 	requireUnreserved(top);
 	const current = await scanTree(root, {
 		signal,
 		top,
 		includes: path =>
 			path !== METADATA_DIRECTORY &&
+			!isExcluded(getParentPath(path), true) &&
 			(!isUnmanaged(getParentPath(path)) || isWithin(top, getParentPath(path))),
 	});
 	const blocked = listAncestors(top).find(path => (current.get(path)?.kind ?? 'directory') !== 'directory');
@@ -63,23 +82,30 @@ export const wrongTypeError = (path: BytePath, type: string): HekafsError =>
 	});
 
 /**
- * Scans a local directory, without `.git`.
+ * Scans a local directory, without `.git` and the excluded entries.
  * @throws HekafsError HEKAFS_USAGE if it cannot be read; HEKAFS_REFUSED for a special file or a reserved name.
  */
 export const scanSource = async (
 	directory: string,
 	top: BytePath,
 	signal: AbortSignal,
+	isExcluded = NOTHING_EXCLUDED,
 ): Promise<LocalSource> => {
-	const entries = await scanTree(directory, {
+	const found = await scanTree(directory, {
 		signal,
-		includes: path => !isUnmanaged(joinPath(top, path)),
+		includes: path =>
+			!isUnmanaged(joinPath(top, path)) && !isExcluded(getParentPath(joinPath(top, path)), true),
 	}).catch((error: unknown) => {
 		signal.throwIfAborted();
 		throw new HekafsError('HEKAFS_USAGE', describeCauses(error), {
 			remedy: 'Check that the directory exists and is readable.',
 		});
 	});
+	const entries = new Map(
+		[...found].filter(
+			([path, {kind}]) => path === '' || !isExcluded(joinPath(top, path), kind === 'directory'),
+		),
+	);
 	for (const [path, {kind}] of entries) {
 		requireUnreserved(joinPath(top, path));
 		if (kind === 'other')
@@ -89,22 +115,70 @@ export const scanSource = async (
 				{remedy: 'Move it out of the tree. Devices, FIFOs and sockets are not supported.'},
 			);
 	}
-	return {directory, top, entries};
+	return {directory, top, entries, isExcluded};
+};
+
+/** @throws HekafsError HEKAFS_REFUSED if an entry has a POSIX ACL. */
+export const requireNoAcls = ({directory, entries}: LocalSource): void => {
+	for (const [path, {kind}] of entries) {
+		const full = cstring(fullPath(directory, path));
+		if (kind !== 'symlink' && ACL_XATTRS.some(name => getxattr(full, cstring(name), Buffer.alloc(0)) > 0))
+			throw aclError(`${directory}/${displayPath(path)}`);
+	}
+};
+
+/** Returns a file's mode with the executability of another mode, as `rsync --executability`. Only the owner's bit is compared, as in git. */
+const copyExecutability = (mode: number, source: number): number => {
+	if (((mode ^ source) & 0o100) === 0) return mode;
+	return (source & 0o100) === 0 ? mode & ~0o111 : mode | 0o100 | ((mode & 0o044) >> 2);
+};
+
+/** Formats the first items of a list, each on a line of its own. */
+const formatList = (items: readonly string[]): string =>
+	[
+		...items.slice(0, PATHS_SHOWN),
+		...(items.length > PATHS_SHOWN ? [`and ${items.length - PATHS_SHOWN} more`] : []),
+	]
+		.map(item => `\n  ${item}`)
+		.join('');
+
+/** @throws HekafsError HEKAFS_REFUSED if group or others could newly read, write or search an existing entry. */
+const requireNoWiderModes = (proposed: TreeScan, current: TreeScan): void => {
+	const widened = [...proposed].flatMap(([path, {kind, mode}]) => {
+		const before = current.get(path);
+		return before?.kind === kind && (mode & ~before.mode & (kind === 'directory' ? 0o077 : 0o066)) !== 0
+			? [`${displayPath(path)}: ${before.mode.toString(8)} -> ${mode.toString(8)}`]
+			: [];
+	});
+	if (widened.length > 0)
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`--perms would give group or others more access:${formatList(widened)}`,
+			{
+				remedy:
+					'Nothing was changed. Git stores no private modes, so omit --perms for its files. If these modes are intended, add --widen.',
+			},
+		);
 };
 
 /** Times and hard links are no differences. */
 const withoutIdentity = (tree: DigestedTree): DigestedTree =>
 	new Map([...tree].map(([path, entry], i) => [path, {...entry, ino: BigInt(i), mtime: NO_TIME}]));
 
-/** Returns the entries with the owner and mode that they get. A new one belongs to root, as after `cp -r`. */
+/**
+ * Returns the entries with the owner and mode that they get. A new one belongs to root, as after `cp -r`.
+ * @param isImplied Selects the directories for which the source has no attributes.
+ */
 const assignAccess = (
 	entries: DigestedTree,
 	current: TreeScan,
-	{perms, owner}: CopyFlags,
+	{perms, executability, owner}: CopyFlags,
 	top: BytePath,
+	isImplied: (path: BytePath) => boolean,
 ): DigestedTree => {
 	const proposed = new Map<BytePath, DigestedFile>();
-	for (const [path, entry] of entries) {
+	for (const [path, found] of entries) {
+		const entry = isImplied(path) ? {...found, mode: NEW_MODE_MASK} : found;
 		const [existing, parent] = [current.get(path), proposed.get(getParentPath(path))];
 		const inherits = ((parent?.mode ?? 0) & SET_GROUP_ID) !== 0;
 		const newMode =
@@ -113,10 +187,12 @@ const assignAccess = (
 				: (entry.mode & NEW_MODE_MASK) | (inherits && entry.kind === 'directory' ? SET_GROUP_ID : 0);
 		const base =
 			existing?.kind === entry.kind ? existing : {uid: 0, gid: inherits ? parent!.gid : 0, mode: newMode};
-		// An archive has no attributes for its top directory, and those of a checkout are accidental.
-		const isBelow = isWithin(path, top) && (path !== top || existing === undefined);
+		// The attributes of a checkout's top directory are accidental.
+		const isBelow = !isImplied(path) && (path !== top || existing === undefined);
 		const {uid, gid} = owner === true && isBelow ? entry : base;
-		proposed.set(path, {...entry, uid, gid, mode: (perms === true && isBelow ? entry : base).mode});
+		const mode =
+			executability === true && entry.kind === 'file' ? copyExecutability(base.mode, entry.mode) : base.mode;
+		proposed.set(path, {...entry, uid, gid, mode: perms === true && isBelow ? entry.mode : mode});
 	}
 	return proposed;
 };
@@ -125,19 +201,32 @@ const assignAccess = (
  * Plans the changes, and copies the changed entries, so that later changes of the source have no effect.
  * @param current From `scanTarget`.
  * @param into Receives the copies.
- * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, or a directory is in the way.
+ * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, a directory is in the way, or the changes
+ *   need a further option.
  */
 export const planApply = (
-	{directory, top, entries}: LocalSource,
+	{directory, top, entries, listed, isExcluded = NOTHING_EXCLUDED}: LocalSource,
 	{root, current}: {readonly root: string; readonly current: TreeScan},
 	flags: CopyFlags,
 	into: UnpackDirectory,
 	signal: AbortSignal,
 ): Proposal => {
+	if (flags.delete === true && top === '' && flags.preserveRoot !== false)
+		throw new HekafsError('HEKAFS_REFUSED', `--delete would apply to the whole filesystem, ${root}`, {
+			remedy: 'Nothing was changed. Check PATH. If it is correct, add --no-preserve-root.',
+		});
 	const own = addDigests(directory, entries, () => true, signal, false);
-	const ancestors = listParents(top).map(path => [path, {...own.get('')!, mode: NEW_MODE_MASK}] as const);
+	const toRelative = (path: BytePath): BytePath =>
+		assumeBytePath(top === '' ? path : path.slice(top.length + 1));
+	const isImplied = (path: BytePath): boolean =>
+		!isWithin(path, top) ||
+		(own.get(toRelative(path))!.kind === 'directory' && listed?.has(toRelative(path)) === false);
+	const ancestors = listParents(top).map(path => [path, own.get('')!] as const);
 	const moved = [...own].map(([path, entry]) => [path === '' ? top : joinPath(top, path), entry] as const);
-	const proposed = withoutIdentity(assignAccess(new Map([...ancestors, ...moved]), current, flags, top));
+	const proposed = withoutIdentity(
+		assignAccess(new Map([...ancestors, ...moved]), current, flags, top, isImplied),
+	);
+	if (flags.widen !== true) requireNoWiderModes(proposed, current);
 	const digested = addDigests(
 		root,
 		current,
@@ -147,10 +236,29 @@ export const planApply = (
 	);
 	const plan = planRestore(proposed, withoutIdentity(digested), flags.delete === true);
 	requireNothingInTheWay(plan, 'the source');
+	const excluded = [...current].flatMap(([path, {kind}]) =>
+		isExcluded(path, kind === 'directory') ? [path] : [],
+	);
+	for (const path of excluded.flatMap(each => [each, ...listAncestors(each)]))
+		if (proposed.has(path) && proposed.get(path)!.kind !== current.get(path)!.kind)
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`${displayPath(path)} is or contains an excluded entry, but has another type in the source`,
+				{
+					remedy: 'Nothing was changed. Move it away, or change --exclude.',
+				},
+			);
 	const preserved = new Set(
-		[...current.keys()].filter(isUnmanaged).flatMap(path => [path, ...listAncestors(path)]),
+		[...[...current.keys()].filter(isUnmanaged), ...excluded].flatMap(path => [path, ...listAncestors(path)]),
 	);
 	const changes = plan.changes.filter(({what, path}) => what !== 'remove' || !preserved.has(path));
+	const removed = changes.flatMap(({what, path}) => (what === 'remove' ? [displayPath(path)] : []));
+	if (removed.length > (flags.maxDelete ?? Infinity))
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`--delete would remove ${formatCount(removed.length, 'entry', 'entries')}, but --max-delete is ${flags.maxDelete!}:${formatList(removed.sort())}`,
+			{remedy: 'Nothing was changed. Check SOURCE and PATH, or raise the limit.'},
+		);
 	for (const {what, kind, path} of changes)
 		try {
 			if (what === 'remove') continue;
@@ -159,10 +267,9 @@ export const planApply = (
 					? new ResolvedPath(root, pathToBytes(path))
 					: undefined;
 			mkdirSync(fullPath(into.tree, getParentPath(path)), {recursive: true});
-			const relative = assumeBytePath(top === '' ? path : path.slice(top.length + 1));
 			copyEntry(
 				directory,
-				relative,
+				toRelative(path),
 				fullPath(into.tree, path),
 				proposed.get(path)!,
 				existing && readXattrsOf(existing.full),

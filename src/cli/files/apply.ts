@@ -6,9 +6,10 @@ import {buffer} from 'node:stream/consumers';
 import {pipeline} from 'node:stream/promises';
 import {type Command} from 'commander';
 import {type StatusReport} from '../../membership/report.ts';
-import {extractSafely} from '../../store/backup/restore.ts';
+import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {compileExclusions} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, HekafsError} from '../../system/errors.ts';
 import {isWithin, toBytePath} from '../../system/util/byte-path.ts';
@@ -18,7 +19,14 @@ import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
 import {formatCount} from '../format.ts';
 import {createPainter} from '../terminal.ts';
-import {planApply, wrongTypeError, scanTarget, scanSource, type CopyFlags} from './apply-plan.ts';
+import {
+	planApply,
+	requireNoAcls,
+	wrongTypeError,
+	scanTarget,
+	scanSource,
+	type CopyFlags,
+} from './apply-plan.ts';
 import {requireWritable, conflictError, type Proposal, listRequestedChanges} from './commit.ts';
 import {
 	reportDeployment,
@@ -42,13 +50,23 @@ interface ReviewFlags extends DeployFlags {
 
 interface ApplyFlags extends ReviewFlags, CopyFlags {
 	readonly ifMatch?: string;
+	readonly exclude?: readonly string[];
 }
 
-/** The first bytes of a compressed stream, in hexadecimal (RFC 1952 and RFC 8878). */
-const MAGIC = {gzip: '1f8b', zstd: '28b52ffd'} as const;
+/** The first bytes of a compressed stream, in hexadecimal (RFC 1952, RFC 8878, and magic(5) for the others). */
+const MAGIC = [
+	['gzip', /^1f8b/],
+	['zstd', /^28b52ffd/],
+	['xz', /^fd377a585a00/],
+	['bzip2', /^425a683.314159265359/],
+] as const;
 
 /** Extracts an archive from a private copy, because it is read twice. `-` is standard input. */
-const extractSource = async (source: string, signal: AbortSignal): Promise<UnpackDirectory> => {
+export const extractSource = async (
+	source: string,
+	signal: AbortSignal,
+	refusesAcls = false,
+): Promise<ExtractedArchive> => {
 	using spool = new UnpackDirectory();
 	const [file, name] = [`${spool.tree}/archive`, source === '-' ? 'standard input' : source];
 	await pipeline(source === '-' ? process.stdin : createReadStream(source), createWriteStream(file), {
@@ -61,12 +79,14 @@ const extractSource = async (source: string, signal: AbortSignal): Promise<Unpac
 					remedy: 'SOURCE is a directory, a tar archive, or - for an archive on standard input.',
 				});
 	});
-	const start = (await buffer(createReadStream(file, {end: 3}))).toString('hex');
-	const compression = (['gzip', 'zstd'] as const).find(each => start.startsWith(MAGIC[each])) ?? 'none';
-	return await extractSafely({file, compression, signal}).catch((error: unknown) => {
-		if (error instanceof Error) error.message = error.message.replace(file, name);
-		throw error;
-	});
+	const start = (await buffer(createReadStream(file, {end: 9}))).toString('hex');
+	const compression = MAGIC.find(([, magic]) => magic.test(start))?.[0] ?? 'none';
+	return await extractSafely({file, compression, signal}, {withXattrs: false, refusesAcls}).catch(
+		(error: unknown) => {
+			if (error instanceof Error) error.message = error.message.replace(file, name);
+			throw error;
+		},
+	);
 };
 
 /** Shows and validates the changes, asks for confirmation, and deploys them. */
@@ -106,16 +126,19 @@ const apply = async (
 	const root = report.mountpoint;
 	const top = toBytePath(Buffer.from(toRootRelativePath(await resolvePathArgument(context, given), root)));
 	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
-	using extracted = isDirectory ? undefined : await extractSource(source, signal);
-	const local = await scanSource(extracted?.tree ?? source, top, signal);
+	const takesAccess = flags.perms === true || flags.owner === true;
+	using extracted = isDirectory ? undefined : await extractSource(source, signal, takesAccess);
+	const isExcluded = await compileExclusions(top, flags.exclude);
+	const local = await scanSource(extracted?.tree ?? source, top, signal, isExcluded);
+	if (takesAccess && isDirectory) requireNoAcls(local);
 	if (flags.delete === true && local.entries.size === 1)
 		throw new HekafsError('HEKAFS_REFUSED', 'the source is empty, so --delete would remove everything', {
 			remedy: 'Nothing was changed. Check the source, or use rm -r.',
 		});
-	const current = await scanTarget(root, top, signal);
+	const current = await scanTarget(root, top, signal, isExcluded);
 	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
 	const stamps = [...current].flatMap(([path, entry]) =>
-		isWithin(path, top) ? [path, formatStamp(entry)] : [],
+		isWithin(path, top) && !isExcluded(path, entry.kind === 'directory') ? [path, formatStamp(entry)] : [],
 	);
 	const digest = createHash('sha256')
 		.update([top, ...stamps].join('\0'))
@@ -124,7 +147,10 @@ const apply = async (
 	if (digest !== (flags.ifMatch ?? digest))
 		throw await conflictError(context, [top], `it had the digest ${flags.ifMatch!}`);
 	using copies = new UnpackDirectory();
-	const proposal = planApply(local, {root, current}, flags, copies, signal);
+	const proposal = {
+		...planApply({...local, listed: extracted?.listed}, {root, current}, flags, copies, signal),
+		exclude: flags.exclude,
+	};
 	const deployment = await review(context, report, proposal, 'apply', flags);
 	if (flags.dryRun === true) printText(context, `Digest for --if-match: ${digest}\n`);
 	return reportDeployment(context, proposal, deployment, {digest});
@@ -137,17 +163,35 @@ const addReviewOptions = (command: Command): Command =>
 			.option('--yes', 'skip the confirmation'),
 	);
 
+const parseMaxDelete = (text: string): number => {
+	if (/^\d{1,9}$/.test(text)) return Number(text);
+	throw new HekafsError('HEKAFS_USAGE', `invalid --max-delete '${text}': expected a number`);
+};
+
 /** Registers `hfs_config apply`. */
 export const registerApply: RegisterCommand = (program, context) => {
 	addReviewOptions(program.command('apply'))
 		.description('Make a directory match a local directory or a tar archive, as one change')
 		.argument(
 			'<source>',
-			'a directory, a tar archive (also with gzip or zstd), or - for an archive on standard input',
+			'a directory, a tar archive (also with gzip, zstd, xz or bzip2), or - for an archive on standard input',
 		)
 		.argument('<path>', 'the directory in the config filesystem; created if it is missing')
 		.option('--delete', 'also remove what is not in SOURCE')
+		.option(
+			'--max-delete <count>',
+			'change nothing if more files and directories would be removed',
+			parseMaxDelete,
+		)
+		.option('--no-preserve-root', 'allow --delete if PATH is the root of the filesystem')
+		.option(
+			'--exclude <pattern>',
+			'leave paths alone that match this gitignore(5) pattern; may be repeated',
+			(pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
+		)
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
+		.option('--widen', 'let --perms give group and others more access to existing files')
+		.option('--no-executability', 'keep the executable bits of existing files')
 		.option('--owner', 'take the owners and groups from SOURCE')
 		.option('--if-match <digest>', 'fail if PATH has changed since --dry-run printed this digest')
 		.addHelpText(
@@ -157,9 +201,10 @@ All nodes see all changes or none. Nothing is changed if a validator rejects a
 file, or if PATH changes after the comparison; the exit code is then 6. It is 1
 with --wait unless the hooks have succeeded, even if there is nothing to change.
 
-Existing files keep their owner, mode and extended attributes. New files belong
-to root, and have their mode in SOURCE without write access for group and
-others. .git is skipped, and symbolic links are not followed.
+Existing files keep their owner, mode and extended attributes, except that the
+executable bit follows SOURCE. New files belong to root, and have their mode in
+SOURCE without write access for group and others. --perms and --owner refuse a
+SOURCE with ACLs. .git is skipped, and symbolic links are not followed.
 
 Examples: review and deploy a checkout; deploy a commit unattended
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --wait

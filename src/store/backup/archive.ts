@@ -3,10 +3,11 @@
  * and encrypted with age. The member list is checked for unsafe entries before anything is extracted.
  */
 import fs, {closeSync, createReadStream, createWriteStream, openSync} from 'node:fs';
+import {posix} from 'node:path';
 import {type Readable, Writable} from 'node:stream';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../../system/errors.ts';
-import type {BytePath} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {type Filter, firstLines, Subprocess, runFilters} from './filters.ts';
 import {METADATA_DIRECTORY} from './scan.ts';
@@ -63,7 +64,14 @@ const LIST = [
 	'--quoting-style=escape',
 	'--numeric-owner',
 	'--full-time',
+	// bsdtar and Python write pax keywords that GNU tar does not know.
+	'--warning=no-unknown-keyword',
 ];
+/**
+ * Spaces in names are escaped, because tar pads the time with spaces. The other options append `+` or `*` to the mode of
+ * a member that has an ACL, as `tar --acls` or `tar --xattrs` stores it.
+ */
+const FOR_PARSING = ['--quote-chars= ', '--acls', '--xattrs', '--xattrs-include=system.posix_acl_*'];
 /** The options with which tar restores all attributes. */
 export const EXTRACT = [
 	'--extract',
@@ -85,6 +93,9 @@ const keepOpenOptions = (fd: number) =>
 		autoClose: false,
 		fs: {...fs, close: (_fd: number, done?: (error: null) => void) => done?.(null)},
 	}) as const;
+
+const isClosedPipe = (error: Error): boolean =>
+	hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE');
 
 /** Where and how an archive is written. */
 export interface ArchiveTarget {
@@ -125,9 +136,7 @@ export const writeStream = async (
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
 			remedy: 'Free some space or choose another location. The partial archive was removed.',
 		});
-	const cause = streams.find(
-		error => !hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE'),
-	);
+	const cause = streams.find(error => !isClosedPipe(error));
 	if (cause !== undefined) throw cause;
 	// The subprocesses before the one that failed have only lost their pipe.
 	const failed = subprocesses.at(-1);
@@ -184,7 +193,7 @@ const createStdinSink = (stdin: Writable, onBytes: (bytes: Buffer) => void): Wri
 /** An archive to read. */
 export interface ArchiveSource {
 	readonly file: string;
-	readonly compression: Compression;
+	readonly compression: Compression | 'xz' | 'bzip2';
 	/** The file with the private key, as for `age --identity`. Default: the archive is not encrypted. */
 	readonly identity?: string | undefined;
 	readonly signal: AbortSignal;
@@ -216,8 +225,13 @@ const pipeThroughTar = async (
 			tail = Buffer.concat([tail, chunk]).subarray(-END_OF_ARCHIVE.length);
 		});
 		const filters: Filter[] = identity === undefined ? [] : [['age', '--decrypt', `--identity=${identity}`]];
+		// bsdtar pads a compressed stream with zeros. zstd passes them on with -f, and bzip2 exits without reading them.
 		if (compression !== 'none')
-			filters.push(compression === 'zstd' ? ['zstd', '-q', '-d', '-c'] : createGunzip());
+			filters.push(
+				compression === 'gzip'
+					? createGunzip()
+					: [compression, '-d', '-c', ...(compression === 'zstd' ? ['-q', '-f'] : [])],
+			);
 		const {streams, subprocesses} = await runFilters(
 			createReadStream('', keepOpenOptions(fd)),
 			filters,
@@ -241,7 +255,9 @@ const pipeThroughTar = async (
 				},
 			);
 		if (failed !== undefined) throw damagedArchiveError(file, firstLines(failed.stderr));
-		if (streams[0] !== undefined) throw damagedArchiveError(file, streams[0].message);
+		const isPadded = compression === 'bzip2' && subprocesses.length === 0;
+		const broken = streams.find(error => !isPadded || !isClosedPipe(error));
+		if (broken !== undefined) throw damagedArchiveError(file, broken.message);
 		// tar prints no warnings for an intact HekaFS backup.
 		if (ended.code !== 0 || ended.stderr !== '') throw damagedArchiveError(file, firstLines(ended.stderr));
 		if (!tail.equals(END_OF_ARCHIVE)) throw damagedArchiveError(file, 'it is truncated');
@@ -253,22 +269,30 @@ const pipeThroughTar = async (
 
 /**
  * Lists the members of an archive as lines of `tar --list --verbose`. Reads the whole archive.
+ * @param isParsed Whether the lines are for the functions below, and not for display.
  * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged or cannot be decrypted; HEKAFS_USAGE if it cannot
  *   be opened; HEKAFS_PROGRAM_MISSING.
  */
-export const listArchive = async (source: ArchiveSource): Promise<readonly string[]> =>
-	(await pipeThroughTar(source, LIST)).split('\n').filter(line => line !== '');
+export const listArchive = async (source: ArchiveSource, isParsed = false): Promise<readonly string[]> =>
+	(await pipeThroughTar(source, isParsed ? [...LIST, ...FOR_PARSING] : LIST))
+		.split('\n')
+		.filter(line => line !== '');
 
 /**
  * Extracts an archive into an empty directory.
+ * @param withXattrs If false, extended attributes that the directory cannot store are no error.
  * @throws HekafsError HEKAFS_NO_SPACE, and the errors of `listArchive`.
  */
-export const unpackArchive = async (source: ArchiveSource, directory: string): Promise<void> => {
-	await pipeThroughTar(source, [...EXTRACT, '-C', directory]);
+export const unpackArchive = async (
+	source: ArchiveSource,
+	directory: string,
+	withXattrs = true,
+): Promise<void> => {
+	await pipeThroughTar(source, [...EXTRACT, ...(withXattrs ? [] : ['--no-xattrs']), '-C', directory]);
 };
 
 /** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
-const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? (.*)$/s;
+const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? +(.*)$/s;
 
 const FORBIDDEN_TYPES: Readonly<Record<string, string>> = {
 	b: 'a block device',
@@ -312,6 +336,35 @@ const checkMember = (line: string): string | undefined => {
 			return `${FORBIDDEN_TYPES[type] ?? 'an entry of unknown type'}: ${displayName}`;
 	}
 };
+
+/** The letters of `--quoting-style=escape`. Other bytes are written in octal. */
+const ESCAPES: Readonly<Record<string, string>> = {
+	a: '\x07',
+	b: '\b',
+	f: '\f',
+	n: '\n',
+	r: '\r',
+	t: '\t',
+	v: '\v',
+};
+
+/**
+ * Returns the paths of the directories that are members. tar creates other parents with a mode that depends on the umask.
+ * @param lines The result of `listArchive`.
+ */
+export const listDirectoryMembers = (lines: readonly string[]): BytePath[] =>
+	lines.flatMap(line => {
+		const [, type, rest = ''] = MEMBER_LINE.exec(line) ?? [];
+		if (type !== 'd') return [];
+		const name = rest.replaceAll(/\\([0-7]{3}|.)/g, (_, code: string) =>
+			code.length === 3 ? String.fromCodePoint(Number.parseInt(code, 8)) : (ESCAPES[code] ?? code),
+		);
+		return [assumeBytePath(posix.resolve('/', name).slice(1))];
+	});
+
+/** Returns the escaped name of the first member that has an ACL, given the result of `listArchive`. */
+export const findAclMember = (lines: readonly string[]): string | undefined =>
+	MEMBER_LINE.exec(lines.find(line => /^\S{10}[+*]/.test(line)) ?? '')?.[2];
 
 /** Returns the name of a symlink member; undefined for other members. */
 const parseSymlinkName = (line: string): string | undefined => {

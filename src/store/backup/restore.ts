@@ -8,7 +8,14 @@ import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {readUserXattrs} from '../../system/posix/xattr.ts';
 import {type BytePath, pathToBytes, getBaseName, getParentPath} from '../../system/util/byte-path.ts';
 import {groupBy} from '../../system/util/group-by.ts';
-import {type ArchiveSource, listArchive, findUnsafeMembers, unpackArchive} from './archive.ts';
+import {
+	type ArchiveSource,
+	listArchive,
+	listDirectoryMembers,
+	findAclMember,
+	findUnsafeMembers,
+	unpackArchive,
+} from './archive.ts';
 import {readChunks} from './copy-entry.ts';
 import {type DigestedTree} from './restore-plan.ts';
 import {type ScannedFile, fullPath, type TreeScan} from './scan.ts';
@@ -76,13 +83,32 @@ export const addDigests = (
 export const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
+/** Returns the error for a source with an ACL. The group bits of its mode are the ACL's mask (acl(5)). */
+export const aclError = (name: string): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `${name} has an ACL, which HekaFS cannot store`, {
+		remedy:
+			'Nothing was changed. Without the ACL, its mode could give other users access. Remove the ACLs from a copy of the source with `setfacl -R -b`, and check the modes.',
+	});
+
+/** A temporary directory with the contents of an archive. */
+export type ExtractedArchive = UnpackDirectory & {
+	/** The directories that are members of the archive. The attributes of the others are accidental. */
+	readonly listed: ReadonlySet<BytePath>;
+};
+
 /**
  * Validates an archive and extracts it into a temporary directory, which the caller disposes.
- * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
- *   HEKAFS_NO_SPACE.
+ * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members,
+ *   or an ACL unless `refusesAcls` is false; HEKAFS_NO_SPACE.
  */
-export const extractSafely = async (source: ArchiveSource): Promise<UnpackDirectory> => {
-	const problems = findUnsafeMembers(await listArchive(source));
+export const extractSafely = async (
+	source: ArchiveSource,
+	{withXattrs = true, refusesAcls = true} = {},
+): Promise<ExtractedArchive> => {
+	const members = await listArchive(source, true);
+	const withAcl = findAclMember(members);
+	if (refusesAcls && withAcl !== undefined) throw aclError(`${withAcl} in ${source.file}`);
+	const problems = findUnsafeMembers(members);
 	if (problems.length > 0)
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
@@ -91,8 +117,8 @@ export const extractSafely = async (source: ArchiveSource): Promise<UnpackDirect
 		);
 	const directory = new UnpackDirectory();
 	try {
-		await unpackArchive(source, directory.tree);
-		return directory;
+		await unpackArchive(source, directory.tree, withXattrs);
+		return Object.assign(directory, {listed: new Set(listDirectoryMembers(members))});
 	} catch (error) {
 		directory[Symbol.dispose]();
 		throw error;

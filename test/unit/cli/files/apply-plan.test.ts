@@ -1,11 +1,20 @@
-/** Reading the source directory of `apply` and `init --from`. */
+/** Reading the source of `apply` and `init --from`, and planning the changes. */
 import {execFileSync} from 'node:child_process';
-import {mkdirSync, mkdtempSync, rmSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {scanSource} from '../../../../src/cli/files/apply-plan.ts';
-import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {
+	type CopyFlags,
+	planApply,
+	requireNoAcls,
+	scanSource,
+	scanTarget,
+} from '../../../../src/cli/files/apply-plan.ts';
+import {extractSource} from '../../../../src/cli/files/apply.ts';
+import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
+import {compileExclusions} from '../../../../src/store/transaction/exclusions.ts';
+import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
 
 const {signal} = new AbortController();
 
@@ -32,3 +41,179 @@ for (const name of ['.hekafs', '.meta', '.glusterfs'])
 		await t.throwsAsync(scanSource(source, '', signal), {code: 'HEKAFS_REFUSED', message: /reserved name/});
 		t.true((await scanSource(source, assumeBytePath('sub'), signal)).entries.has(assumeBytePath(name)));
 	});
+
+/** Runs a script in a new directory that has `src` and `root/p`, and returns that directory. */
+const prepare = (t: ExecutionContext, script: string): string => {
+	const cwd = directory(t);
+	execFileSync('sh', ['-ec', `umask 022; mkdir -p src root/p; ${script}`], {cwd});
+	return cwd;
+};
+
+/** Plans to apply `src` to `root/TOP`, and returns each change as `WHAT PATH MODE`. */
+const plan = async (
+	cwd: string,
+	flags: CopyFlags,
+	{top = 'p', listed, exclude}: {top?: string; exclude?: string[]; listed?: ReadonlySet<BytePath>} = {},
+) => {
+	const [root, path] = [join(cwd, 'root'), assumeBytePath(top)];
+	const isExcluded = await compileExclusions(path, exclude);
+	const local = await scanSource(join(cwd, 'src'), path, signal, isExcluded);
+	const current = await scanTarget(root, path, signal, isExcluded);
+	using copies = new UnpackDirectory(cwd);
+	const {changes, proposed} = planApply({...local, listed}, {root, current}, flags, copies, signal);
+	return changes.map(each => `${each.what} ${each.path} ${proposed.get(each.path)?.mode.toString(8) ?? '-'}`);
+};
+
+/** Returns a script that writes the archive `a`, whose member `f` has the given pax headers. */
+const packWithHeaders = (headers: Readonly<Record<string, string>>): string => `python3 -c 'import tarfile
+with tarfile.open("a", "w", format=tarfile.PAX_FORMAT) as archive:
+	member = tarfile.TarInfo("f"); member.pax_headers = ${JSON.stringify(headers)}; archive.addfile(member)'`;
+
+for (const [title, script] of Object.entries({
+	xz: 'touch f; tar -cJf a f',
+	bzip2: 'touch f; tar -cjf a f',
+	...Object.fromEntries(
+		['gzip', 'zstd', 'xz', 'bzip2'].map(name => [
+			`${name} and padding`,
+			`touch f; tar -c f | ${name} >a; truncate -s 200K a`,
+		]),
+	),
+	'a first name that resembles bzip2': 'touch BZh9 f; tar -cf a BZh9 f',
+	'unknown pax keywords': packWithHeaders({hdrcharset: 'BINARY', 'LIBARCHIVE.creationtime': '1'}),
+	'an extended attribute that cannot be set': packWithHeaders({'SCHILY.xattr.security.capability': 'x'}),
+}))
+	test.serial(`extracts an archive with ${title}`, async t => {
+		using extracted = await extractSource(join(prepare(t, script), 'a'), signal);
+		t.is(readFileSync(join(extracted.tree, 'f'), 'utf8'), '');
+	});
+
+test('rejects a reserved name after a member with a longer time', async t => {
+	const cwd = prepare(t, 'touch -d @1.5 f; touch -d @1 .hekafs; tar -cf a --format=pax f .hekafs');
+	await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {code: 'HEKAFS_REFUSED'});
+});
+
+test('rejects truncated compressed archives', async t => {
+	for (const name of ['gzip', 'zstd', 'xz', 'bzip2']) {
+		const cwd = prepare(t, `touch f; tar -c f | ${name} | head -c -4 >a`);
+		await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {message: /damaged/});
+	}
+});
+
+test('tells the directories that an archive lists from their parents', async t => {
+	const cwd = prepare(
+		t,
+		String.raw`cd src; mkdir -p d/e ' x' "$(printf 'odd\n\\101\377')"; touch -d @1.5 d/e; touch -d @1 odd* ' x'
+		tar -cf ../a --format=pax --no-unquote ./d/e odd* ' x'`,
+	);
+	using extracted = await extractSource(join(cwd, 'a'), signal);
+	t.deepEqual([...extracted.listed].map(String), ['d/e', 'odd\n\\101\xFF', ' x']);
+});
+
+test('takes no mode from a directory that an archive does not list', async t => {
+	const cwd = prepare(t, 'mkdir -m 700 src/old src/listed; mkdir -m 750 root/p/old root/p/listed');
+	const listed = new Set([assumeBytePath('listed')]);
+	t.deepEqual(await plan(cwd, {perms: true}, {listed}), ['adjust p/listed 700']);
+});
+
+test('refuses an archive with an ACL only if its access is used', async t => {
+	for (const keyword of ['SCHILY.acl.access', 'SCHILY.acl.default', 'SCHILY.xattr.system.posix_acl_access']) {
+		const file = join(
+			prepare(t, packWithHeaders({[keyword]: 'user::rw-,user:1000:r--,group::---,mask::r--,other::---'})),
+			'a',
+		);
+		await t.throwsAsync(extractSource(file, signal, true), {
+			code: 'HEKAFS_REFUSED',
+			message: /^f in .* has an ACL/,
+		});
+		using _ignored = await extractSource(file, signal);
+	}
+	using _plain = await extractSource(
+		join(prepare(t, packWithHeaders({'SCHILY.xattr.user.a': 'b'})), 'a'),
+		signal,
+		true,
+	);
+});
+
+test('refuses a directory with an ACL', async t => {
+	// u::rw,u:1000:r,g::-,m::r,o::- in the format of linux/posix_acl_xattr.h.
+	const acl = '0x0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
+	const cwd = prepare(
+		t,
+		`touch src/key; setfattr -n system.posix_acl_access -v ${acl} src/key; ln -s ../src/key root/link`,
+	);
+	const check = async (name: string) => requireNoAcls(await scanSource(join(cwd, name), '', signal));
+	await t.throwsAsync(check('src'), {code: 'HEKAFS_REFUSED', message: /src\/key has an ACL/});
+	await t.notThrowsAsync(check('root'));
+});
+
+test('the executable bit follows the source, only for users who can read the file', async t => {
+	const cwd = prepare(
+		t,
+		`cd src; touch on off same; chmod 775 on same; cd ../root/p; touch on off same
+		chmod 640 on; chmod 755 off; chmod 744 same`,
+	);
+	t.deepEqual(await plan(cwd, {executability: true}), ['replace p/off 644', 'replace p/on 750']);
+	t.deepEqual(await plan(cwd, {executability: false}), []);
+});
+
+test('--perms gives group and others more access only with --widen', async t => {
+	const cwd = prepare(
+		t,
+		`cd src; touch key tool; chmod 664 key; chmod 755 tool; mkdir -m 711 d
+		cd ../root/p; touch key tool; chmod 600 key; mkdir -m 700 d`,
+	);
+	await t.throwsAsync(plan(cwd, {perms: true}), {
+		code: 'HEKAFS_REFUSED',
+		message: /:\n {2}p\/d: 700 -> 711\n {2}p\/key: 600 -> 664$/,
+	});
+	t.deepEqual(await plan(cwd, {perms: true, widen: true}), [
+		'replace p/key 664',
+		'replace p/tool 755',
+		'adjust p/d 711',
+	]);
+});
+
+test('--delete needs --no-preserve-root for the root', async t => {
+	const cwd = prepare(t, 'touch src/f root/f');
+	await t.throwsAsync(plan(cwd, {delete: true}, {top: ''}), {
+		code: 'HEKAFS_REFUSED',
+		message: /whole filesystem/,
+	});
+	t.deepEqual(await plan(cwd, {delete: true, preserveRoot: false}, {top: ''}), ['remove p -']);
+	t.deepEqual(await plan(cwd, {}, {top: ''}), []);
+});
+
+test('--max-delete counts removed files and directories', async t => {
+	const cwd = prepare(t, 'mkdir root/p/d root/p/.git; touch root/p/d/f');
+	for (const maxDelete of [0, 1])
+		await t.throwsAsync(plan(cwd, {delete: true, maxDelete}), {
+			code: 'HEKAFS_REFUSED',
+			message: /remove 2 entries/,
+		});
+	t.deepEqual(await plan(cwd, {delete: true, maxDelete: 2}), ['remove p/d/f -', 'remove p/d -']);
+});
+
+test('excluded paths are neither copied nor removed, and keep their directories', async t => {
+	const cwd = prepare(
+		t,
+		`mkdir src/run; mkfifo src/run/fifo src/fifo.pid; echo new | tee src/a.pid src/keep.pid >src/...
+		cd root/p; mkdir -p run old/run status; touch a.pid keep.pid ... B.PID grün run/f old/run/f status/b.pid status/f`,
+	);
+	t.deepEqual(await plan(cwd, {delete: true}, {exclude: ['*.pid', '!keep.pid', '/run/', 'grün']}), [
+		'replace p/... 644',
+		'replace p/keep.pid 644',
+		'remove p/status/f -',
+		'remove p/old/run/f -',
+		'remove p/old/run -',
+		'remove p/old -',
+		'remove p/B.PID -',
+	]);
+});
+
+test('refuses to replace an excluded entry or its directory', async t => {
+	const cwd = prepare(t, 'touch src/d; mkdir root/p/d; touch root/p/d/a.pid');
+	for (const pattern of ['d/', '*.pid'])
+		await t.throwsAsync(plan(cwd, {delete: true}, {exclude: [pattern]}), {
+			message: /^p\/d is or contains an excluded/,
+		});
+});
