@@ -134,7 +134,10 @@ const REJOIN_ROW: ClusterRow = {
 	name: 'rejoin',
 	title: `from the start of a server that missed ${MISSED_FILES} files and links until all are healthy`,
 	async sample({hosts, target}, {rejoin}, round) {
-		const script = `cd "$1"/work && for i in $(seq ${MISSED_FILES / 2}); do echo $i >file-$2-$i && ln -s file-$2-$i link-$2-$i || exit; done`;
+		// Like `cp -a` and rsync, this sets the times of each link, which makes it hard to heal (GLUSTER.md G13).
+		const script = `cd "$1"/work && for i in $(seq ${MISSED_FILES / 2}); do
+			echo $i >file-$2-$i && ln -s file-$2-$i link-$2-$i && touch -h link-$2-$i || exit
+		done`;
 		return {values: {ms: await rejoin?.(async () => hosts[0]!.shell(script, [target, String(round)]))}};
 	},
 };
