@@ -25,7 +25,7 @@ const STATUS_INTERVAL_S = 5;
 const TRIM_INTERVAL_MS = 120_000;
 const STATUS_RUNS = 5;
 const MISSED_FILES = 50;
-/** How long a build gets to return to its mirror. 0.3.0 does not while a server is down. */
+/** How long a build gets to return to its mirror. */
 const MIRROR_WAIT_MS = 15_000;
 
 /** The result of one round for one contender. */

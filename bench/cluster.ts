@@ -6,7 +6,7 @@ import {parseArgs} from 'node:util';
 import {VERSION} from '../src/system/version.ts';
 import {replaceGeneratedSection} from '../native-tests/support/documents/generated-part.ts';
 import {formatRequestKinds} from '../native-tests/support/clients/workloads.ts';
-import {buildOldCommit, COMMIT_OF_0_4_0, provideOldCommit} from '../native-tests/support/daemon/old-build.ts';
+import {buildOldCommit, provideOldCommit} from '../native-tests/support/daemon/old-build.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {type Lab} from '../native-tests/support/lab/lab.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
@@ -94,8 +94,8 @@ const provideBaseline = async (): Promise<string> => {
 		existsSync(join(path, 'dist/bin/hekafsd.js')),
 	);
 	if (built !== undefined) return resolve(built);
-	if (options.baseline === undefined) await provideOldCommit(COMMIT_OF_0_4_0);
-	await buildOldCommit(scratch, options.baseline ?? COMMIT_OF_0_4_0);
+	if (options.baseline === undefined) await provideOldCommit();
+	await buildOldCommit(scratch, options.baseline);
 	return scratch;
 };
 

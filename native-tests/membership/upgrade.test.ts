@@ -10,7 +10,7 @@ import {listBrickContent, ROOT, waitForReason, waitForSentinel} from '../support
 import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
-import {buildOldCommit, COMMIT_OF_0_4_0, provideOldCommit} from '../support/daemon/old-build.ts';
+import {buildOldCommit, provideOldCommit} from '../support/daemon/old-build.ts';
 import {repositoryPath} from '../support/programs.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {waitForProgress, checkWritersUndisturbed} from '../support/clients/run-writers.ts';
@@ -88,8 +88,8 @@ const withReadChecks = async (
 soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.4.0 one by one under writers', async t => {
 	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
 	t.teardown(async () => rm(build, {recursive: true}));
-	await provideOldCommit(COMMIT_OF_0_4_0);
-	await buildOldCommit(build, COMMIT_OF_0_4_0);
+	await provideOldCommit();
+	await buildOldCommit(build);
 	await using lab = await Lab.up(3, {glusterd: true});
 	const {hosts} = lab;
 	const [h1, h2, h3] = hosts as [Host, Host, Host];

@@ -4,8 +4,7 @@ import {statSync} from 'node:fs';
 import {repositoryPath} from '../programs.ts';
 import {runOrThrow} from '../lab/run-command.ts';
 
-const COMMIT_OF_0_3_0 = 'b0ae7be3d467d3c47defda42b84892c526cb1ec6';
-export const COMMIT_OF_0_4_0 = '1132caa886e3f3c382307b4d03500e90c861c3fc';
+const COMMIT_OF_0_4_0 = '1132caa886e3f3c382307b4d03500e90c861c3fc';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
 const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
@@ -14,10 +13,10 @@ const hasCommit = (commit: string): boolean =>
 	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${commit}^{commit}`]).status === 0;
 
 /**
- * Fetches a commit, by default `COMMIT_OF_0_3_0`, into a shallow clone that lacks it.
+ * Fetches a commit, by default `COMMIT_OF_0_4_0`, into a shallow clone that lacks it.
  * @throws Error with git's message if the remote `origin` does not provide it.
  */
-export const provideOldCommit = async (commit = COMMIT_OF_0_3_0): Promise<void> => {
+export const provideOldCommit = async (commit = COMMIT_OF_0_4_0): Promise<void> => {
 	if (hasCommit(commit)) return;
 	// Objects that belong to root would make later git commands of the clone's owner fail.
 	const {uid, gid} = statSync(repositoryPath);
@@ -33,17 +32,17 @@ export const provideOldCommit = async (commit = COMMIT_OF_0_3_0): Promise<void> 
 };
 
 /**
- * Extracts the sources of a commit, by default `COMMIT_OF_0_3_0`.
+ * Extracts the sources of a commit, by default `COMMIT_OF_0_4_0`.
  * @param directory An empty directory. Afterwards it shares the clone's `node_modules`.
  */
-export const extractOldCommit = async (directory: string, commit = COMMIT_OF_0_3_0): Promise<void> => {
+export const extractOldCommit = async (directory: string, commit = COMMIT_OF_0_4_0): Promise<void> => {
 	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, commit]);
 	const extract = 'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" .';
 	await runOrThrow([], ['sh', '-c', extract, 'sh', directory, repositoryPath]);
 };
 
 /** Extracts a commit as `extractOldCommit` does, and builds its `dist/bin`. */
-export const buildOldCommit = async (directory: string, commit = COMMIT_OF_0_3_0): Promise<void> => {
+export const buildOldCommit = async (directory: string, commit = COMMIT_OF_0_4_0): Promise<void> => {
 	await extractOldCommit(directory, commit);
 	const build = 'cd "$1" && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
 	await runOrThrow([], ['sh', '-c', build, 'sh', directory]);
