@@ -33,7 +33,6 @@ export interface GenerationMount {
 			| 'history-reader'
 			| 'journal'
 			| 'lease'
-			| 'member-lock'
 			| 'plugins'
 			| 'quarantine'
 			| 'repair'

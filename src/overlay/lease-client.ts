@@ -244,10 +244,7 @@ export class LeaseClient {
 				const result = statx(metadata, WRITERS, AT.STATX_DONT_SYNC, this.#statx);
 				if (isErrno(result)) return result;
 			}
-			const state = decodeWritersState(this.#statx);
-			if (state.count !== undefined) return state;
-			const names = readNames(procFdPath(metadata, WRITERS));
-			return isErrno(names) ? names : {...state, count: names.length};
+			return decodeWritersState(this.#statx);
 		});
 	}
 

@@ -37,7 +37,7 @@ export class MemoryWriters implements WritersDirectory {
 
 	get state(): WritersState {
 		const {version, scanStamp} = this.#volume.stamps;
-		return {count: 1, version, scanStamp};
+		return {version, scanStamp};
 	}
 
 	readonly create = async (): Promise<void> => Promise.resolve();

@@ -43,7 +43,7 @@ export const STORE_BUGS = {
 		wrap(table.barriers, 'recordListing', record => (version, atMs) => record(version, atMs, [])),
 	'a transaction does not wait for the announced writers': store =>
 		overrideWriters(store, 'barrier', writers => ({
-			list: async state => (await writers.list(state)).filter(isBarrier),
+			list: async () => (await writers.list()).filter(isBarrier),
 		})),
 	'the mirror does not wait at a barrier': ({barriers}) => {
 		barriers.wait = async () => Promise.resolve();

@@ -127,7 +127,7 @@ export class SimulatedRequests {
 		if (!barriers.isCurrent(sinceMs) && barriers.getVersion(sinceMs) === undefined)
 			barriers.recordVersion((await writers.readState())!.version, startMs);
 		if (!barriers.isCurrent(sinceMs))
-			barriers.recordListing(barriers.getVersion(0)!, now(), await writers.list(undefined));
+			barriers.recordListing(barriers.getVersion(0)!, now(), await writers.list());
 		return overlapsScope(barriers.scopes, scope);
 	}
 }

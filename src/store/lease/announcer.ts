@@ -14,7 +14,6 @@ import {
 	WHOLE_TREE,
 	type Scope,
 	parseAnnouncement,
-	MEMBER_LOCK_BYTE,
 } from './protocol.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
@@ -88,8 +87,11 @@ export class Announcer {
 	readonly #own = new Set<OwnAnnouncement>();
 	/** When each recently announced scope was last changed. */
 	readonly #changedMs = new LRUCache<Scope, number>({max: ANNOUNCEMENTS_MAX});
-	/** Differs for each process, so that a restarted node does not protect the announcements from before its crash. */
-	readonly #lockByte = randomInt(MEMBER_LOCK_BYTE + 1, 2 ** 47);
+	/**
+	 * Differs for each process, so that a restarted node does not protect the announcements from before its crash. Byte 0
+	 * stands for a foreign name, and version 0.4.0 always locks byte 1.
+	 */
+	readonly #lockByte = randomInt(2, 2 ** 47);
 	readonly #tickLock = pLimit(1);
 	#lockEpoch: number | undefined;
 	/** Counts the changes that the journal will not show, and those for which the scan stamp has been set. */

@@ -13,7 +13,7 @@ import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/task
 import {type Clock, retry, withTimeout} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion, type Scope, MEMBER_LOCK_BYTE, type WritersState} from './protocol.ts';
+import {computeTreeVersion, type Scope, type WritersState} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
@@ -46,7 +46,7 @@ export interface LeasesOptions
 	readonly bindWriters: WritersBinder;
 	/** Returns the private mount in use, if any. */
 	readonly mount: () =>
-		| {readonly generation: number; backingFor(user: 'lease' | 'member-lock'): Backing}
+		| {readonly generation: number; backingFor(user: 'lease'): Backing}
 		| undefined;
 	/** Called before the announcements of writers that are gone are removed. Never rejects. */
 	readonly onAbandoned: (periods: readonly AnnouncedPeriod[]) => Promise<void>;
@@ -71,7 +71,6 @@ export class Leases {
 	readonly #wanted = new Set<Scope>();
 	readonly #proofTask: Task;
 	readonly #clock: Clock;
-	#memberLockEpoch = 0;
 	/** The state in which `readBasis` last found no announcement. */
 	#idleState: WritersState | undefined;
 	readonly #staleLock = pLimit(1);
@@ -157,12 +156,12 @@ export class Leases {
 			)
 				return this.readVersion();
 		}
-		const names = await directory.list(found);
+		const names = await directory.list();
 		if (names.length > 0) {
 			await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
 			return undefined;
 		}
-		const state = {version: 0n, scanStamp: 0n, ...found, count: 1};
+		const state = {version: 0n, scanStamp: 0n, ...found};
 		return {
 			// While the bricks are not in sync, the version still shows the changes that were made through an overlay.
 			id: computeTreeVersion(state, syncEpoch || -1),
@@ -185,7 +184,7 @@ export class Leases {
 		if (state === undefined) await this.#writing(async each => each.create());
 		// A writer sets a new version before its first change.
 		const names =
-			state !== undefined && isDeepStrictEqual(state, this.#idleState) ? [] : await directory.list(state);
+			state !== undefined && isDeepStrictEqual(state, this.#idleState) ? [] : await directory.list();
 		this.#idleState = names.length === 0 ? state : undefined;
 		await this.#removeStale(names.filter(name => !this.#announcer.owns(name)));
 		return {scanStamp: state?.scanStamp ?? 0n, syncEpoch, isIdle: names.length === 0};
@@ -197,7 +196,7 @@ export class Leases {
 	 */
 	async listAnnounced(): Promise<readonly AnnouncedPeriod[]> {
 		const directory = this.#getDirectory(this.#options.mount()?.generation);
-		return readAnnouncedPeriods(directory, await directory.list(undefined));
+		return readAnnouncedPeriods(directory, await directory.list());
 	}
 
 	/**
@@ -250,18 +249,13 @@ export class Leases {
 		}
 	}
 
-	/** Also takes the lock of `MEMBER_LOCK_BYTE`. Never rejects. */
+	/** Removes the announcements of writers that are gone. Never rejects. */
 	async #removeStale(foreign: readonly string[]): Promise<void> {
-		const {onAbandoned, log, mount, gate, bindWriters} = this.#options;
+		const {onAbandoned, log} = this.#options;
 		const remove = async (directory: WritersDirectory): Promise<void> => {
 			await this.#announcer.removeResurrected(directory, foreign);
 			for (const name of await this.#stale.remove(directory, foreign, onAbandoned))
 				log(`removed the announcement ${name} of a writer that is gone`);
-			const member = bindWriters(mount()!.backingFor('member-lock'));
-			// A brick that has restarted has lost the lock.
-			if (gate.syncEpoch !== this.#memberLockEpoch) await member.unlock();
-			this.#memberLockEpoch = gate.syncEpoch;
-			await member.lock(MEMBER_LOCK_BYTE);
 		};
 		await this.#staleLock(async () => this.#writing(remove)).catch((error: unknown) =>
 			debug('cannot remove announcements: %o', error),

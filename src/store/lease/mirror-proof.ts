@@ -156,7 +156,7 @@ export class MirrorProof {
 		read: Pick<AnnouncementListing, 'state' | 'syncEpoch' | 'listedMs'>,
 	): Promise<AnnouncementListing> {
 		const {isOwn, table} = this.#options;
-		const names = await directory.list(read.state);
+		const names = await directory.list();
 		table.barriers.recordListing(read.state.version, read.listedMs, names);
 		const [own, foreign] = [names.filter(isOwn), names.filter(name => !isOwn(name))];
 		const layout = computeLayout(await directory.readMoveStamp(), read.state.scanStamp);

@@ -11,7 +11,7 @@ import {STATX} from '../../system/posix/statx.ts';
 export const METADATA_DIRECTORY = '.hekafs';
 /** The directory in METADATA_DIRECTORY whose attributes a reader checks. */
 export const WRITERS_NAME = 'writers';
-/** Its subdirectory with the announcements. Version 0.3.0 takes it for an announcement, and so gets no lease. */
+/** Its subdirectory with the announcements. Version 0.4.0 gets no lease if there is a second subdirectory. */
 export const SCOPES_NAME = 'scopes';
 
 /**
@@ -61,12 +61,6 @@ export const listScopesOfPath = (path: BytePath): readonly Scope[] => {
 export const overlapsScope = (scopes: Pick<readonly Scope[], 'length' | 'includes'>, scope: Scope): boolean =>
 	scope === WHOLE_TREE ? scopes.length > 0 : scopes.includes(scope) || scopes.includes(WHOLE_TREE);
 
-/**
- * Every node locks this byte of the lock file permanently. Otherwise version 0.3.0 would try to remove the directory of
- * the scopes every second, and set the scan stamp each time.
- */
-export const MEMBER_LOCK_BYTE = 1;
-
 /** What the name of an announcement states. */
 export interface Announcement {
 	/** The writer's UUID. */
@@ -94,12 +88,12 @@ export const formatAnnouncement = ({
 	`${node}-${Math.floor(createdMs)}-${randomBytes(6).toString('hex')}.${lockByte}.${scope}.${layout}${barrierSeconds === undefined ? '' : `.barrier-${barrierSeconds}`}`;
 
 /**
- * Parses a name from `WritersDirectory.list`. Version 0.3.0 announces the whole tree, and locks all bytes.
+ * Parses a name from `WritersDirectory.list`.
  * @returns undefined for a foreign name.
  */
 export const parseAnnouncement = (name: string): Announcement | undefined => {
-	const [, node, time, lockByte = 0, scope = WHOLE_TREE, layout = 0, barrier] =
-		/([^/]+)-(\d+)-[0-9a-f]{12}(?:\.(\d+)\.(\d+)\.(\d+))?(?:\.barrier-(\d+))?$/.exec(name) ?? [];
+	const [, node, time, lockByte, scope, layout, barrier] =
+		/^(.+)-(\d+)-[0-9a-f]{12}\.(\d+)\.(\d+)\.(\d+)(?:\.barrier-(\d+))?$/.exec(name) ?? [];
 	if (node === undefined) return undefined;
 	return {
 		node,
@@ -127,14 +121,9 @@ export const getEffectiveScope = (name: string, layout: number): Scope => {
 
 /** What the attributes of the writers' directory reveal. Only equality of the times matters, so clocks need not agree. */
 export interface WritersState {
-	/** The number of subdirectories. Undefined if the bricks' filesystem does not count them, as btrfs. */
-	readonly count: number | undefined;
 	/** The atime, which a writer sets to a new value after each announcement. */
 	readonly version: bigint;
-	/**
-	 * The mtime, which is set to a new value when the journals lack a change, so that mirrors need a full scan. Version
-	 * 0.3.0 sets it after every change.
-	 */
+	/** The mtime, which is set to a new value when the journals lack a change, so that mirrors need a full scan. */
 	readonly scanStamp: bigint;
 }
 
@@ -157,18 +146,17 @@ export const readTimesNs = (statx: Buffer): readonly [atime: bigint, mtime: bigi
 
 /** Decodes the `struct statx` of the writers' directory. */
 export const decodeWritersState = (statx: Buffer): WritersState => {
-	const links = statx.readUInt32LE(STATX.nlink);
 	const [version, scanStamp] = readTimesNs(statx);
-	return {count: links >= 2 ? links - 2 : undefined, version, scanStamp};
+	return {version, scanStamp};
 };
 
 /**
  * Returns a number that stays the same for as long as no announcement is added, and nothing changes unannounced.
  * @param syncEpoch From `GateReader`, read before `state`. A heal can change the tree without an announcement.
- * @returns 0n if there can be no lease: the bricks are not in sync, or a node with version 0.3.0 is announced.
+ * @returns 0n if there can be no lease, because the bricks are not in sync.
  */
-export const computeTreeVersion = ({count, version, scanStamp}: WritersState, syncEpoch: number): bigint =>
-	count === 1 && syncEpoch !== 0
+export const computeTreeVersion = ({version, scanStamp}: WritersState, syncEpoch: number): bigint =>
+	syncEpoch !== 0
 		? BigInt.asIntN(64, version + scanStamp * 0x9e37_79b9_7f4a_7c15n + (BigInt(syncEpoch) << 48n))
 		: 0n;
 

@@ -80,7 +80,7 @@ export class StaleAnnouncements {
 		}
 		if (expired.length === 0) return [];
 		// An announcement that has been withdrawn since the listing has no renewal either.
-		const stale = (await directory.list(undefined)).filter(name => expired.includes(name));
+		const stale = (await directory.list()).filter(name => expired.includes(name));
 		if (stale.length === 0) return [];
 		// The writer's last changes may be missing from its journal.
 		await directory.setNewVersion(true);

@@ -1,6 +1,5 @@
 /** The main thread's operations on the writers' directory in the volume (docs/reference/FORMATS.md, "Announcements"). */
-import {readdir, rmdir, unlink, utimes} from 'node:fs/promises';
-import {normalize} from 'node:path';
+import {readdir, unlink, utimes} from 'node:fs/promises';
 import {type Backing, bindBackingCalls, confirmMissing, runAtPath} from '../../system/backing/backing.ts';
 import {close, open, openExistingOrNew, orNull, orThrow, withDescriptor} from '../../system/backing/files.ts';
 import {HekafsError} from '../../system/errors.ts';
@@ -22,12 +21,9 @@ import {
 
 const WRITERS = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
 const LOCK_FILE = `${WRITERS}.lock`;
-/** Version 0.3.0 cannot remove this directory, because of MOVES. */
 const SCOPES = `${WRITERS}/${SCOPES_NAME}`;
 const MOVES_NAME = 'moves';
 const MOVES = `${SCOPES}/${MOVES_NAME}`;
-/** Precedes the announcements of version 0.3.0, which are directories in WRITERS. */
-const OLD_PREFIX = '../';
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 /** Deadline for each call. It exceeds the time that GlusterFS needs to drop an unresponsive server. */
@@ -46,8 +42,8 @@ export interface WritersDirectory {
 	create(): Promise<void>;
 	/** Reads the state from the servers; undefined before `create`. */
 	readState(): Promise<WritersState | undefined>;
-	/** Lists the announcements, given a state that has just been read. */
-	list(state: WritersState | undefined): Promise<readonly string[]>;
+	/** Lists the announcements. */
+	list(): Promise<readonly string[]>;
 	/** Adds an announcement, and calls `create` if necessary. */
 	add(name: string): Promise<void>;
 	/** Renews an announcement, which leaves the version as it is. Returns false if the announcement is missing. */
@@ -91,7 +87,7 @@ export const bindWritersDirectory = (
 		};
 		// The outer count includes the walk to the parent directory, and the inner one outlasts a timeout.
 		return tracked(async () =>
-			runAtPath(backing, normalize(path), async fullPath => tracked(async () => use(fullPath)), LIMIT),
+			runAtPath(backing, path, async fullPath => tracked(async () => use(fullPath)), LIMIT),
 		);
 	};
 	/** Returns null if the file is missing. */
@@ -114,9 +110,6 @@ export const bindWritersDirectory = (
 		// Without the file, no node has a lease.
 		if (!isSet) await confirmMissing(files, path);
 	};
-	const listNames = async (path: string): Promise<readonly string[]> =>
-		(await atPath(path, async fullPath => orNull(readdir(fullPath)))) ??
-		confirmMissing(files, path).then(() => []);
 	let isCreated = false;
 	const exists = async (): Promise<boolean> => (isCreated ||= (await stat(MOVES)) !== null);
 	const create = async (): Promise<void> => {
@@ -126,19 +119,16 @@ export const bindWritersDirectory = (
 	return {
 		create,
 		async readState() {
-			// Until SCOPES exists, a single subdirectory is an announcement.
+			// An interrupted `create` can leave WRITERS without MOVES.
 			const statx = (await exists()) ? await stat(WRITERS) : null;
 			isCreated = statx !== null;
 			if (statx === null) return confirmMissing(files, MOVES).then(() => undefined);
-			const state = decodeWritersState(statx);
-			return {...state, count: state.count ?? (await listNames(WRITERS)).length};
+			return decodeWritersState(statx);
 		},
-		async list(state) {
-			const old = state?.count === 1 ? [] : await listNames(WRITERS);
-			return [
-				...old.filter(name => name !== SCOPES_NAME).map(name => OLD_PREFIX + name),
-				...(await listNames(SCOPES)).filter(name => name !== MOVES_NAME),
-			].sort();
+		async list() {
+			const names = await atPath(SCOPES, async path => orNull(readdir(path)));
+			if (names === null) await confirmMissing(files, SCOPES);
+			return (names ?? []).filter(name => name !== MOVES_NAME).sort();
 		},
 		async add(name) {
 			if (!(await exists())) await create();
@@ -159,9 +149,7 @@ export const bindWritersDirectory = (
 				: {atMs: Number(atime / 1_000_000n), writtenMs: Number(mtime / 1_000_000n)};
 		},
 		async remove(name) {
-			await atPath(`${SCOPES}/${name}`, async path =>
-				orNull((name.startsWith(OLD_PREFIX) ? rmdir : unlink)(path)),
-			);
+			await atPath(`${SCOPES}/${name}`, async path => orNull(unlink(path)));
 		},
 		setNewVersion: async needsScan => stamp(WRITERS, needsScan),
 		setMoveStamp: async () => stamp(MOVES, true),

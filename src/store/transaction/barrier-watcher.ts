@@ -76,7 +76,7 @@ export class BarrierWatcher {
 			if (state !== undefined) {
 				barriers.recordVersion(state.version, atMs);
 				if (!barriers.isCurrent(atMs))
-					barriers.recordListing(state.version, atMs, await directory.list(state));
+					barriers.recordListing(state.version, atMs, await directory.list());
 			}
 			({scopes} = barriers);
 			await this.#readJournals();

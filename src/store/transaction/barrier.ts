@@ -66,7 +66,7 @@ export class Barriers {
 
 	/** Lists the transactions that have a barrier. */
 	async list(): Promise<readonly string[]> {
-		return (await this.#use(async directory => directory.list(undefined))).flatMap(
+		return (await this.#use(async directory => directory.list())).flatMap(
 			name => getTransactionId(name) ?? [],
 		);
 	}
@@ -106,7 +106,7 @@ export class Barriers {
 
 	async remove(id: string): Promise<void> {
 		await this.#use(async directory => {
-			for (const name of await directory.list(undefined))
+			for (const name of await directory.list())
 				if (getTransactionId(name) === id) await directory.remove(name);
 			await directory.setNewVersion(false);
 		});
@@ -115,7 +115,7 @@ export class Barriers {
 	async #listOverlapping(id: string, scopes: readonly Scope[]): Promise<readonly string[]> {
 		return this.#use(async directory => {
 			const state = await directory.readState();
-			const names = (await directory.list(state)).filter(name => getTransactionId(name) !== id);
+			const names = (await directory.list()).filter(name => getTransactionId(name) !== id);
 			if (names.length === 0 || state === undefined) return names;
 			const layout = computeLayout(await directory.readMoveStamp(), state.scanStamp);
 			return names.filter(name => overlapsScope(scopes, getEffectiveScope(name, layout)));
@@ -136,7 +136,7 @@ export class Barriers {
 			const listed = await this.#use(async directory => {
 				// Removes the announcements of writers that are gone.
 				await leases()?.readBasis();
-				return directory.list(undefined);
+				return directory.list();
 			});
 			remaining = remaining.filter(name => listed.includes(name));
 			return remaining.length === 0;

@@ -85,13 +85,13 @@ test('excludes the whole tree if there are too many scopes', t => {
 	t.is(check(0).source, 'lease');
 });
 
-test('the version of the tree depends on both times and the sync epoch, and is void while 0.3.0 is announced', t => {
-	const state = {count: 1, version: 1n, scanStamp: 1n};
+test('the version of the tree depends on both times and the sync epoch, and is void without an epoch', t => {
+	const state = {version: 1n, scanStamp: 1n};
 	const versions = [state, {...state, version: 2n}, {...state, scanStamp: 2n}].map(each =>
 		computeTreeVersion(each, 1),
 	);
 	t.is(new Set([0n, ...versions, computeTreeVersion(state, 2)]).size, 5);
-	t.deepEqual([computeTreeVersion({...state, count: 2}, 1), computeTreeVersion(state, 0)], [0n, 0n]);
+	t.is(computeTreeVersion(state, 0), 0n);
 });
 
 test('a request for the stamps is alone only if all earlier ones have ended', t => {

@@ -1,9 +1,8 @@
 /** The writers' directory on a local filesystem. */
-import {mkdirSync, mkdtempSync, rmdirSync, rmSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, readdirSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {parseAnnouncement, WHOLE_TREE, computeTreeVersion} from '../../../../src/store/lease/protocol.ts';
 import {openBacking} from '../../../../src/system/backing/backing.ts';
 import {bindWritersDirectory, type WritersDirectory} from '../../../../src/store/lease/writers-directory.ts';
 
@@ -39,7 +38,7 @@ test('creates the directory with the first announcement, and renews and removes 
 	const [a, b] = setUp(t);
 	await a.setNewVersion(true);
 	t.is(await a.readState(), undefined);
-	t.deepEqual(await a.list(undefined), []);
+	t.deepEqual(await a.list(), []);
 	await a.add('a-1');
 	await b.add('b-1');
 	const [state, renewal] = [await a.readState(), {atMs: 9000, writtenMs: 8000}];
@@ -48,21 +47,15 @@ test('creates the directory with the first announcement, and renews and removes 
 	t.deepEqual([await b.readRenewal('a-1'), await b.readState()], [renewal, state]);
 	for (const node of [a, b]) await node.remove('a-1');
 	t.false(await a.renew('a-1', renewal));
-	t.deepEqual(await a.list(state), ['b-1']);
+	t.deepEqual(await a.list(), ['b-1']);
 });
 
-test('shares the directory with version 0.3.0', async t => {
+test('creates exactly one subdirectory, as version 0.4.0 requires for a lease', async t => {
 	const [a, , , writers] = setUp(t);
-	mkdirSync(join(writers, 'old-1000-0123456789ab'), {recursive: true});
-	t.is(await a.readState(), undefined, 'the only subdirectory is not taken for that of the scopes');
-	await a.create();
-	const state = await a.readState();
-	t.is(computeTreeVersion(state!, 1), 0n);
-	const [name] = await a.list(state);
-	t.like(parseAnnouncement(name!), {node: 'old', createdMs: 1000, scope: WHOLE_TREE});
-	await a.remove(name!);
-	t.like(await a.readState(), {count: 1});
-	t.throws(() => rmdirSync(join(writers, 'scopes')), {code: 'ENOTEMPTY'});
+	mkdirSync(writers);
+	t.is(await a.readState(), undefined, 'the creation is incomplete');
+	await a.add('a-1');
+	t.deepEqual(readdirSync(writers), ['scopes']);
 });
 
 test('each writer has its own lock', async t => {
