@@ -9,12 +9,12 @@
       register: hekafs_command
 
     # The new hekafsd would reject the state of such a host.
-    - name: Refuse to upgrade from version 0.2
+    - name: Refuse to upgrade from version 0.3
       ansible.builtin.command: hfs_config --version
       register: hekafs_version
       when: hekafs_command.stat.exists
       changed_when: false
-      failed_when: hekafs_version.stdout is search('^0[.][12][.]')
+      failed_when: hekafs_version.stdout is search('^0[.][123][.]')
 
     - name: Install the package
       ansible.builtin.include_role:

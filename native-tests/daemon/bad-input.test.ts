@@ -93,7 +93,7 @@ soakTest(NEEDS, 'refuses a state file from a newer version and leaves it unchang
 	t.is(daemon.mountedType(), undefined);
 });
 
-soakTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has added a key', async t => {
+soakTest(NEEDS, 'refuses the state of version 0.3 unchanged, unless 0.4.0 has run', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.stop();
@@ -103,7 +103,7 @@ soakTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has ad
 	const inState = async (line: string): Promise<string> =>
 		(await daemon.exec(['sh', '-c', line], {cwd: daemon.state})).stdout;
 	const list = "find . -printf '%p %C@\\n'";
-	const before = await inState(`echo 00 >secret; mv node.pem ..; ${list}`);
+	const before = await inState(list);
 	const checked = await daemon.exec([
 		process.execPath,
 		hekafsdPath,
@@ -114,9 +114,9 @@ soakTest(NEEDS, 'refuses the state of version 0.2 unchanged, unless 0.3.0 has ad
 	t.is(checked.exitCode, 10);
 	const running = daemon.spawn();
 	t.is((await running.ended).exitCode, 10);
-	t.regex(running.output(), /state of HekaFS 0\.2.*Upgrade all nodes to 0\.3\.0 first/s);
+	t.regex(running.output(), /state of HekaFS 0\.3.*Upgrade all nodes to 0\.4\.0 first/s);
 	t.is(await inState(list), before);
-	await inState('mv ../node.pem .');
+	await inState('touch peer-names.json');
 	await daemon.start();
 });
 

@@ -3,7 +3,7 @@
  * a signal arrives or the mount ends.
  */
 import {spawn} from 'node:child_process';
-import {accessSync, constants, existsSync, mkdirSync, openSync} from 'node:fs';
+import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
 import {format} from 'node:util';
 import {CommanderError} from 'commander';
@@ -11,7 +11,6 @@ import createDebug from 'debug';
 import {describeError, EXIT, HekafsError} from '../system/errors.ts';
 import {readRequestLimits, DISABLE_FUSE_TIMEOUTS, describeFuseTimeouts} from '../fuse/request-limits.ts';
 import {findMount} from '../gluster/mount-point.ts';
-import {keyFilePath, keyringFilePath} from '../membership/keys/key-store.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
 import {Validators} from '../overlay/plugins/validators.ts';
 import {exitImmediately, installExitTimeout} from '../system/posix/exit.ts';
@@ -29,6 +28,7 @@ import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';
 import {mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
+import {checkStateVersion} from './state-version.ts';
 import {getCommandLine, loadHandover} from './reexec.ts';
 import {realClock, startInterval, unrefClock} from '../system/util/wait.ts';
 
@@ -55,20 +55,6 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 				'Load the kernel module with: modprobe fuse. In a container, pass the device in (--device /dev/fuse --cap-add SYS_ADMIN).',
 		});
 	}
-};
-
-/**
- * Rejects the state of version 0.2 or earlier, which has a shared secret instead of keys. `--check-config` does so too,
- * so that a package upgrade leaves the old hekafsd running.
- * @throws HekafsError HEKAFS_STATE_INVALID
- */
-const checkStateVersion = (state: string): void => {
-	const secret = path.join(state, 'secret');
-	if (![secret, path.join(state, 'state.json')].every(existsSync)) return;
-	if ([keyFilePath(state), keyringFilePath(state)].some(existsSync)) return;
-	throw new HekafsError('HEKAFS_STATE_INVALID', `${state} holds the state of HekaFS 0.2 or earlier`, {
-		remedy: `Nothing was changed. Upgrade all nodes to 0.3.0 first, as its INSTALL.md describes. If this node has already run 0.3.0, delete ${secret}.`,
-	});
 };
 
 /**

@@ -1,5 +1,6 @@
 /** Format and parser of a node's persistent state, `state.json` in its state directory. Pure. */
 import * as z from 'zod';
+import {VERSION} from '../system/version.ts';
 import {toPlainChange, setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type NodeUuid, type SetId} from './ids.ts';
@@ -106,7 +107,7 @@ export const parseNodeState = (bytes: Uint8Array | null): NodeStateRead => {
 	return decoded.ok ? {kind: 'state', state: decoded.value} : {kind: 'invalid', problem: decoded.problem};
 };
 
-/** Serializes `state.json`. */
+/** Serializes `state.json`, and adds the version of HekaFS, which releases up to 0.4.0 do not record. */
 export const formatNodeState = ({
 	format,
 	filesystemId,
@@ -121,6 +122,7 @@ export const formatNodeState = ({
 }: NodeState): string =>
 	encodeJson({
 		format,
+		version: VERSION,
 		filesystemId,
 		set: toPlainServerSet(set),
 		closed,
