@@ -58,7 +58,7 @@ hekafsd_pid() {
 state_holder() {
 	local pid
 	pid=$(sed -nE 's/.*"anchor":\{"pid":([0-9]+),.*/\1/p' "$run/anchor.json" 2>/dev/null)
-	! grep -qsxE 'hekafsd-(holder|anchor)' "/proc/${pid:-0}/comm" || identity "$pid" || true
+	! grep -qsx hekafsd-holder "/proc/${pid:-0}/comm" || identity "$pid" || true
 }
 
 # A killed hekafsd is restarted automatically. Wait for that, so that it does not race with the following steps.

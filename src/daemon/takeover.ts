@@ -86,10 +86,7 @@ const readRecord = (file: string): TakeoverRecord | undefined => {
 		return undefined;
 	}
 	// Check the name too: the file may predate a reboot, and services get similar PIDs and start times on each boot.
-	// The second name is that of version 0.3.0, whose state holder survives the upgrade.
-	const isHolder = [HOLDER_PROCESS_NAME, 'hekafsd-anchor'].includes(
-		readFileOrEmpty(`/proc/${record.anchor.pid}/comm`).trim(),
-	);
+	const isHolder = readFileOrEmpty(`/proc/${record.anchor.pid}/comm`).trim() === HOLDER_PROCESS_NAME;
 	return isHolder && isRunning(record.anchor) ? record : undefined;
 };
 

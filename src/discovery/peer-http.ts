@@ -103,7 +103,7 @@ export const pollAddress = async (
 			return invalid(`expected node ${uuid}, but the report is from node ${report.node.uuid}`);
 		// The peer has read its clock during the request, and has rounded it down.
 		const [atMs, peerMs] = [monotonicMs(), Date.parse(report.time)];
-		const agreedForMs = report.history?.clock?.agreedForMs;
+		const agreedForMs = report.history?.clock.agreedForMs;
 		// Erring towards the peer prevents two servers from each preferring its own clock.
 		const agreedSinceMs = agreedForMs == null ? undefined : sentMs - agreedForMs - 1;
 		const clock = {minMs: peerMs - atMs, maxMs: peerMs + 1 - sentMs, atMs, agreedSinceMs};

@@ -148,7 +148,7 @@ export const encodeDevice = (major: number, minor: number): number =>
 
 /**
  * Collects the entries of one listing in the reply buffer. One per thread, `reset` for each request. READDIRPLUS arrives
- * only on a mount taken over from an older hekafsd that negotiated it, and its entries carry no attributes.
+ * only on a mount that version 0.3 has created and reloads have preserved. Its entries carry no attributes.
  */
 class DirBuffer implements DirSink {
 	readonly #reply: ReplyBuffer;

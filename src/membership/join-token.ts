@@ -14,7 +14,7 @@ export interface TokenClaims {
 	readonly fingerprint: Fingerprint;
 	/** Seconds since 1970, by the issuer's clock. */
 	readonly expiresAt: number;
-	/** For how many minutes before `expiresAt` the token is valid. 0 in a token of version 0.3, which has no such bound. */
+	/** For how many minutes before `expiresAt` the token is valid. */
 	readonly validMinutes: number;
 	/** `Keyring.removals` at the time of issue. A later removal invalidates the token, which the removed node may know. */
 	readonly removals: number;
@@ -120,7 +120,7 @@ export const verifyToken = (
 		throw refusal('the token was not issued for this cluster');
 	const expiry = new Date(expiresAt * 1000);
 	if (now >= expiry) throw refusal(`the token expired at ${expiry.toISOString()}`);
-	if (validMinutes > 0 && expiry.getTime() - now.getTime() > validMinutes * 60_000)
+	if (expiry.getTime() - now.getTime() > validMinutes * 60_000)
 		throw refusal('the token is no longer valid, because the clock of its issuer was set back');
 	if (removals !== current.removals)
 		throw refusal('the token is no longer valid, because a node was removed after it was issued');

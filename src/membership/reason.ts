@@ -36,7 +36,7 @@ export const REASON_CAUSES = [
 	'lost',
 ] as const;
 
-/** Programs decide by `code`, `subject` and `cause`, never by the text. Version 0.3.0 reports no subject or cause. */
+/** Programs decide by `code`, `subject` and `cause`, never by the text. */
 export interface Reason {
 	readonly code: ReasonCode;
 	/** The problem, naming the node or file. Lower case without a final period, because it is chained into errors. */

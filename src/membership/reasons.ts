@@ -407,7 +407,7 @@ export const reasonFor = {
 		reason(
 			'peer-untrusted',
 			`peer ${name} is not trusted: ${problem}`,
-			`${joinRemedy('a member', name)} That needs HekaFS 0.3 or later. If ${name} was reinstalled or reset, follow the findings of \`hfs_config doctor\` instead.`,
+			`${joinRemedy('a member', name)} If ${name} was reinstalled or reset, follow the findings of \`hfs_config doctor\` instead.`,
 		),
 	/** @param problem Names the port and the process that holds it. */
 	portInUse: (problem: string, port: number) =>

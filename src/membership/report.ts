@@ -124,8 +124,7 @@ export interface HistoryReport {
 	readonly since: string | null;
 	/** The size of the past versions; null before the first check. */
 	readonly bytes: number | null;
-	/** Absent in reports of version 0.3. */
-	readonly clock?: ClockReport | undefined;
+	readonly clock: ClockReport;
 	/** Absent if there are none, and from the public report. */
 	readonly reverted?: readonly RevertedFile[] | undefined;
 }
@@ -395,7 +394,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 						}),
 					)
 					.optional(),
-				clock: z.object({leadMs: count, agreedForMs: count.nullable()}).optional(),
+				clock: z.object({leadMs: count, agreedForMs: count.nullable()}),
 			})
 			.optional(),
 		mountpoint: pathSchema,

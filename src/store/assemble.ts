@@ -215,7 +215,7 @@ export class Store {
 			limits: settings.history,
 			clock: new ClusterClock({
 				listSamples: () => discovery.listServerClocks(),
-				listLeads: () => discovery.reports().map(({history}) => history?.clock?.leadMs ?? 0),
+				listLeads: () => discovery.reports().map(({history}) => history?.clock.leadMs ?? 0),
 				poll: async () => discovery.pollAll(),
 			}),
 			stateDirectory: settings.state,

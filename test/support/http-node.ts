@@ -153,7 +153,7 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 			]),
 		keyring: (records, certificate) =>
 			handleSyncRequest(credentials, computeFingerprint(certificate), records, true),
-		admit: async request => record('admit', request).then(() => ({records: []})),
+		admit: async request => record('admit', request).then(() => ({records: [], names: {}})),
 		pool: async () => record('pool').then(() => ({peers: []})),
 		retire: async ({from}) => record('retire', from),
 		connections: () => ({connections: []}),

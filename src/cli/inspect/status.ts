@@ -70,7 +70,7 @@ const contactsSchema = z.array(
 	}),
 );
 
-/** Fetches the peers' versions and last contact times. They are optional: an older hekafsd lacks the route. */
+/** Fetches the peers' versions and last contact times. Returns none if the control socket is unavailable. */
 const fetchContacts = async ({socketPath, signal}: CommandContext): Promise<readonly PeerContact[]> => {
 	const text = await queryControl('/v1/contacts', {socketPath: socketPath(), signal}).catch(() => '');
 	const decoded = decodeJson(Buffer.from(text), contactsSchema, MAX_REPORT_BYTES);

@@ -229,7 +229,7 @@ export class PeerClient {
 					: 'is unreachable';
 				lastError = new HekafsError('HEKAFS_PEER_UNREACHABLE', `${endpoint} ${problem}`, {
 					...(deadline.aborted ? {} : {cause: error}),
-					remedy: `Check that hekafsd 0.3 or later runs there and that port ${port}/tcp is open between the nodes.`,
+					remedy: `Check that hekafsd runs there and that port ${port}/tcp is open between the nodes.`,
 				});
 			}
 		}

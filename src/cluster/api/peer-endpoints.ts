@@ -135,10 +135,9 @@ export const PEER_ENDPOINTS = {
 		kind: 'enrollment',
 		handler: 'trust.admit',
 		request: z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema}),
-		// Version 0.3.0 sends no names.
 		reply: z.object({
 			records: keyRecordsSchema.readonly(),
-			names: z.record(z.string(), addressSchema).optional(),
+			names: z.record(z.string(), addressSchema),
 		}),
 	},
 	/** The peers that this node's glusterd lists now. */

@@ -137,7 +137,7 @@ export const join = async (
 		abandon ? undefined : requireUnused(context, claims);
 	if (hasOtherFilesystem()) await requireDispensable();
 	caller.progress('Requesting admission');
-	const {records, names = {}} = await retryWhileBusy(node, caller, async () =>
+	const {records, names} = await retryWhileBusy(node, caller, async () =>
 		requestAdmission(context, token, claims),
 	);
 	const received = new Keyring(records);

@@ -110,7 +110,7 @@ export class Quiescer {
 		this.#options.overlay()?.releaseChanges();
 	}
 
-	/** Sends a request to any node, including this one. Resolves with undefined if it fails, as on version 0.3.0. */
+	/** Sends a request to any node, including this one. Resolves with undefined if it fails. */
 	async ask(node: string, request: QuiesceRequest): Promise<QuiesceReply | undefined> {
 		const {self, clock, send} = this.#options;
 		const uuid = parseNodeUuid(node);

@@ -612,7 +612,7 @@ export class MirrorFollower {
 
 	/**
 	 * Returns the paths at which the bricks differ from the mirror, and indexes and counts the mirror's entries.
-	 * @returns undefined if the mount must be scanned instead, as with a server of version 0.3.0.
+	 * @returns undefined if the mount must be scanned instead.
 	 */
 	async #compareListings(
 		isRoutine: boolean,

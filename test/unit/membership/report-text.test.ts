@@ -98,10 +98,11 @@ test('shows the command for a reverted file only to those who may read the file'
 		{command: 'restore open', isPublic: true},
 		{command: 'restore secret', isPublic: false},
 	];
+	const clock = {leadMs: 0, agreedForMs: null};
 	const report = makeNodeReport(1, set, {
 		health: 'degraded',
 		reasons: [{code: 'write-reverted', text: '', remedy: ''}],
-		history: {days: 1, limitBytes: 1, fileLimitBytes: 1, since: null, bytes: null, reverted},
+		history: {days: 1, limitBytes: 1, fileLimitBytes: 1, since: null, bytes: null, reverted, clock},
 	});
 	const received = parseReport(Buffer.from(JSON.stringify(report)));
 	t.like(received, {report: {history: {reverted}}});

@@ -150,7 +150,7 @@ test('wraps at spaces and does not split long words', t => {
 });
 
 test('shows the size of the history only as a past measurement, and never as 0 B', t => {
-	const limits = {days: 30, limitBytes: 1 << 20, fileLimitBytes: 1024};
+	const limits = {days: 30, limitBytes: 1 << 20, fileLimitBytes: 1024, clock: {leadMs: 0, agreedForMs: null}};
 	const format = (bytes: number): string =>
 		formatStatus({...REPORT, history: {...limits, since: '2026-01-02T03:03:00.000Z', bytes}}, [], plain, 100);
 	t.regex(format(0), /^History: +since 2026-01-02 03:03:00 UTC \(limits/m);
