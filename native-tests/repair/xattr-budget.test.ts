@@ -41,7 +41,7 @@ const runPython = async (host: Host, script: string, directory = ROOT): Promise<
 const inTree = async (host: Host, script: string): Promise<string> =>
 	host.shell(`set -e; cd ${ROOT}; ${script}`);
 
-/** Bypasses the budget, as version 0.3.0 and a recovery do. */
+/** Bypasses the budget, as a direct mount and a recovery do. */
 const setOversized = async (host: Host, path: string, bytes = 3000): Promise<unknown> =>
 	runPython(host, `os.setxattr('${path}', 'user.big', b'x' * ${bytes})`, await findPrivateMount(host));
 
@@ -63,14 +63,11 @@ print(*{attempt(os.link, 'linked', f't/host{i}.conf') for i in range(1, 51)})`,
 	await inTree(h1, 'echo new >linked; echo new >full; sync linked full; rm d/removed || :');
 	await setOversized(h1, 'unknown');
 	const unknown = await runPython(h1, `print(attempt(open, 'unknown', 'w')); os.unlink('unknown')`);
-	// As version 0.3.0 has stored them.
-	await inBrick(h3, 'for i in 1 2 3; do setfattr -n trusted.gfid2path.$i -v name linked || :; done');
 	await cluster.start(h3);
 	await cluster.waitUntilHealed();
 	t.is(await inBrick(h3, 'cat linked full; ls d'), 'new\nnew\n');
 	t.deepEqual(links, ['ok']);
 	t.deepEqual(unknown, ['ENOSPC'], 'refused although no scrub has seen the file');
-	t.is(await inBrick(h3, 'getfattr -m gfid2path linked | grep -c trusted'), '1\n');
 });
 
 nativeTest(NEEDS, 'the budget leaves room on ext4 for the largest server set', async t => {

@@ -150,26 +150,6 @@ const removeXattr = async (file: Buffer, name: string): Promise<void> => {
 };
 
 /**
- * Makes room for pending counters, by removing the file names that bricks of version 0.3.0 stored in attributes
- * (GLUSTER.md G35). A single name fits, and stays because each removal waits for the disk. The brick must be stopped.
- * @param directory The brick directory.
- * @param inspected These directories are skipped.
- * @throws The system error.
- */
-export const removeStoredNames = async (
-	directory: string,
-	inspected?: InspectedDirectories,
-): Promise<void> => {
-	for await (const {path, entries} of walkDirectories(directory, {inspected}))
-		for (const entry of entries) {
-			const file = entryPath(path, entry.name);
-			// One damaged file must not leave the others unprotected. The next start tries again.
-			const names = await listXattrs(file, 'trusted.gfid2path.').catch(() => []);
-			for (const name of names.slice(1)) await removeXattr(file, name).catch(() => undefined);
-		}
-};
-
-/**
  * Removes a file's pending counters for all former servers.
  * @param current The client translator names of the current servers: `cfs-<uuid>`.
  * @throws The system error.

@@ -12,7 +12,6 @@ import {
 	snapshotBlame,
 	isMarked,
 	markNewBrick,
-	removeStoredNames,
 	unblockSymlinks,
 } from '../gluster/blame.ts';
 import {type BrickOptions, killBrick, startBrick, stopBrick} from '../gluster/brick.ts';
@@ -325,8 +324,6 @@ export class GlusterPorts implements MountPort, BrickPort {
 				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
-				// A full disk must not prevent the start.
-				await removeStoredNames(directory, inspected).catch(() => undefined);
 				await this.dirtyFlags.clearAll(directory, inspected);
 				await makeSynchronous(directory);
 				// The brick may work even if the disk is still full. Heals that do not finish trigger another attempt.
