@@ -61,12 +61,11 @@ soakTest(
 		t.true(width <= 400, `${width} px`);
 		await narrow.page.close();
 
-		// Changes appear without a reload, but only root sees their paths.
+		// Changes appear without a reload, and without their paths.
+		const counted = await page.locator('#activity li.changes').innerText();
 		await h1.shell(`echo x > ${ROOT}/secret-name`);
-		await waitForText(page, '#changes', 'create');
+		await waitForText(page, '#activity li.changes', new RegExp(`^(?!${counted}$)[1-9]`));
 		t.false((await page.content()).includes('secret-name'));
-		const requestScript = `require('http').get({socketPath: '/run/hekafs/control.sock', path: '/', headers: {accept: 'text/html'}}, answer => answer.pipe(process.stdout))`;
-		t.regex(await h1.run(['node', '-e', requestScript]), /secret-name/);
 
 		// Removes a marker through a manual mount, then restores it.
 		await mountManually(t, h1);
@@ -84,6 +83,8 @@ soakTest(
 		before = performance.now();
 		await waitForText(page, '#health', 'healthy');
 		t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+
+		await waitForText(page, '#activity', /\d+ minutes? refusing, last at/);
 
 		t.deepEqual(problems, []);
 		t.deepEqual(new Set(requests), new Set([url, `${url}v1/events`]));

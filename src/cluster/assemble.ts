@@ -3,7 +3,7 @@ import {type StatusReport} from '../membership/report.ts';
 import {type RepairParts, type RepairDependencies} from '../repair/assemble.ts';
 import {describeError} from '../system/errors.ts';
 import {DaemonControl, type Reloader} from './api/control-handlers.ts';
-import {PageSource, type PageSourceOptions} from './api/page/source.ts';
+import {PageSource} from './api/page/source.ts';
 import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {PeerClient} from './api/peer-client.ts';
 import {Reporter} from './api/reporter.ts';
@@ -22,7 +22,6 @@ import {withReachHandler} from './api/reach.ts';
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
 	readonly settings: Omit<PluginsOptions, 'node' | 'barriers' | 'root' | 'overlay' | 'changed' | 'log'> & {
 		readonly peerPort: number;
-		readonly pageChanges: PageSourceOptions['changes'];
 	};
 	readonly client: PeerClient;
 	readonly machine: MachineService;
@@ -83,7 +82,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 	});
 	const reporter = createReporter(dependencies, plugins);
 	const report = (): StatusReport => reporter.report();
-	const page = new PageSource({report, probe: () => node.probe, changes: settings.pageChanges, peerPort});
+	const page = new PageSource({report, probe: () => node.probe, peerPort});
 	journal.follow({}, line => page.addLogLine(line));
 	const control = new DaemonControl({
 		...shared,
@@ -112,7 +111,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		metrics: async () => reporter.metrics(),
 		// Otherwise monitoring could see a closed gate for a minute.
 		onStatusRequest: () => loop.resume(),
-		page: names => page.state(names),
+		page: () => page.state(),
 		peers: withReachHandler(dependencies.peers, discovery),
 		replica: loop.quorum.replica,
 		bricks: {inspect: async request => handleInspectRequest(gluster.inspector, node.state, request)},

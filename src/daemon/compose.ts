@@ -200,7 +200,7 @@ export class Components {
 		repair.trackDecision(decision);
 		store.mirror?.tick(decision.verdict === 'agreed', discovery.members().length + 1);
 		cluster.reporter.onDecision(decision);
-		cluster.page.recordHealCount(loop.heals?.pending ?? 0);
+		cluster.page.recordTick(decision.health, loop.heals?.pending ?? 0);
 		this.#checkCalls();
 	}
 

@@ -8,6 +8,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../src/system/errors.ts';
+import {ActivityRecorder} from '../../src/cluster/api/page/activity.ts';
 import {PeerClient} from '../../src/cluster/api/peer-client.ts';
 import {type ControlContext} from '../../src/cluster/api/control.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/cluster/api/server.ts';
@@ -222,7 +223,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			report: REPORT,
 			markers: undefined,
 			healsPeak: 0,
-			changes: undefined,
+			activity: new ActivityRecorder().list(0),
 			peerPort: 8080,
 		}),
 		peers: recordingPeers(calls),

@@ -247,11 +247,11 @@ const dispatch = async (
 			break;
 		case 'page':
 			if (request.headers.accept?.includes('text/html') === true)
-				sendResponse(response, 200, 'text/html; charset=utf-8', route.page(transport), PAGE_HEADERS);
+				sendResponse(response, 200, 'text/html; charset=utf-8', route.page(), PAGE_HEADERS);
 			else sendResponse(response, 200, TEXT_TYPE, route.text(), {vary: 'accept'});
 			break;
 		case 'events':
-			options.eventStreams.serve(response, {sections: () => route.sections(transport), signal});
+			options.eventStreams.serve(response, {sections: route.sections, signal});
 			break;
 		case 'query':
 			sendResponse(response, 200, route.contentType, await route.query());

@@ -41,10 +41,10 @@ export type Route =
 	| (RouteBase & {
 			readonly kind: 'page';
 			readonly text: () => string;
-			readonly page: (transport: HttpTransport) => string;
+			readonly page: () => string;
 	  })
 	/** Server-sent events: the page's sections as they change. */
-	| (RouteBase & {readonly kind: 'events'; readonly sections: (transport: HttpTransport) => PageSections})
+	| (RouteBase & {readonly kind: 'events'; readonly sections: () => PageSections})
 	/** A GET with an asynchronous handler. */
 	| (RouteBase & {
 			readonly kind: 'query';
@@ -103,11 +103,8 @@ export interface RouteHandlers extends Omit<Services, 'local'> {
 	readonly report: () => StatusReport;
 	/** Prometheus text. */
 	readonly metrics: () => Promise<string>;
-	/**
-	 * Returns the data of the status page.
-	 * @param isRoot Whether the client is root on this node.
-	 */
-	readonly page: (isRoot: boolean) => PageState;
+	/** Returns the data of the status page. */
+	readonly page: () => PageState;
 	/** Called when a client other than a peer requests the status or the metrics. */
 	readonly onStatusRequest?: () => void;
 	readonly contacts?: () => readonly PeerContact[];
@@ -144,13 +141,13 @@ const statusRoutes = ({
 		path: '/',
 		transports: PUBLIC,
 		text: () => indexText(report()),
-		page: transport => renderPage({...page(transport === 'socket'), contacts: contacts?.()}),
+		page: () => renderPage({...page(), contacts: contacts?.()}),
 	},
 	{
 		kind: 'events',
 		path: '/v1/events',
 		transports: PUBLIC,
-		sections: transport => renderSections({...page(transport === 'socket'), contacts: contacts?.()}),
+		sections: () => renderSections({...page(), contacts: contacts?.()}),
 	},
 	{
 		kind: 'text',

@@ -152,11 +152,9 @@ const formatSuggestion = (name: string, candidates: readonly string[]): string =
 	return nearest === undefined ? '' : `; did you mean ${nearest}?`;
 };
 
-const NO_KERNEL_CACHE = '0.4: a local backend no longer lets the kernel cache names or attributes';
 /** The version that removed each setting, and why. */
 const REMOVED_SETTINGS: ReadonlyMap<string, string> = new Map([
-	['attr-timeout', NO_KERNEL_CACHE],
-	['entry-timeout', NO_KERNEL_CACHE],
+	['page-changes', '0.5: the status page shows only the number of changes'],
 ]);
 
 /** Reads the settings in the configuration file, appending errors to `problems`. */

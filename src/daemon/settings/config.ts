@@ -4,7 +4,6 @@ import {basename, dirname, join} from 'node:path';
 import {CommanderError} from 'commander';
 import {HekafsError} from '../../system/errors.ts';
 import {type HistoryLimits} from '../../store/history/events.ts';
-import {type PageChanges} from '../../cluster/api/page/source.ts';
 import {MAX_SOCKET_PATH_BYTES} from '../../cluster/api/unix-socket.ts';
 import {type Deadlines} from '../../overlay/deadlines.ts';
 import {type FailurePolicy} from '../../overlay/plugins/validators.ts';
@@ -101,8 +100,6 @@ export interface DaemonConfig {
 	/** Retention of quarantined versions, by age and by total size. */
 	readonly quarantineDays: number;
 	readonly quarantineLimitBytes: number;
-	/** How much detail about recent changes the status page shows. */
-	readonly pageChanges: PageChanges;
 	/** Whether changes on other nodes raise inotify events. */
 	readonly watchers: boolean;
 	/** The directory with validators and hooks. */
@@ -187,7 +184,6 @@ const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
 		},
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
-		pageChanges: flags.pageChanges,
 		watchers: flags.watchers === 'on',
 		plugins: flags.plugins,
 		validatorTimeoutMs: flags.validatorTimeout * 1000,

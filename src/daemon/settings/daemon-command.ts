@@ -20,7 +20,6 @@ import {
 	type BackendConfig,
 	type ListenAddress,
 } from './config-values.ts';
-import {PAGE_CHANGES, type PageChanges} from '../../cluster/api/page/source.ts';
 import {VERSION} from '../../system/version.ts';
 
 export const DEFAULT_RUN = '/run/hekafs';
@@ -55,7 +54,6 @@ export interface Flags {
 	historyFileLimit: number;
 	quarantineDays: number;
 	quarantineLimit: number;
-	pageChanges: PageChanges;
 	watchers: 'on' | 'off';
 	plugins: string;
 	validatorTimeout: number;
@@ -187,12 +185,6 @@ const addDataOptions = (command: Command): Command =>
 			90,
 		)
 		.option('--quarantine-limit <mib>', 'size limit of the quarantine, in MiB', parseCount(1, 65_536), 256)
-		.option(
-			'--page-changes <kind>',
-			'recent changes on the status page: plain (without paths and users), names (with them), or none',
-			parseChoice(PAGE_CHANGES),
-			'plain',
-		)
 		.option(
 			'--watchers <on|off>',
 			'raise inotify events for changes made on other nodes',

@@ -45,9 +45,7 @@ export interface LeasesOptions
 	readonly tasks: TaskRunner;
 	readonly bindWriters: WritersBinder;
 	/** Returns the private mount in use, if any. */
-	readonly mount: () =>
-		| {readonly generation: number; backingFor(user: 'lease'): Backing}
-		| undefined;
+	readonly mount: () => {readonly generation: number; backingFor(user: 'lease'): Backing} | undefined;
 	/** Called before the announcements of writers that are gone are removed. Never rejects. */
 	readonly onAbandoned: (periods: readonly AnnouncedPeriod[]) => Promise<void>;
 	readonly log: (text: string) => void;

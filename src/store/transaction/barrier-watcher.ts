@@ -75,8 +75,7 @@ export class BarrierWatcher {
 			const state = await directory.readState();
 			if (state !== undefined) {
 				barriers.recordVersion(state.version, atMs);
-				if (!barriers.isCurrent(atMs))
-					barriers.recordListing(state.version, atMs, await directory.list());
+				if (!barriers.isCurrent(atMs)) barriers.recordListing(state.version, atMs, await directory.list());
 			}
 			({scopes} = barriers);
 			await this.#readJournals();

@@ -60,9 +60,15 @@ dl { margin: 0; }
 dl div { display: grid; grid-template-columns: 7rem 1fr; gap: 0 .75rem; padding: .2rem 0; }
 dd { margin: 0; }
 progress { display: block; width: 100%; height: 1rem; margin-top: .25rem; accent-color: var(--link); }
-.changes { list-style: none; margin: 0; padding: 0; font-size: .9rem; }
-.changes li { padding: .15rem 0; }
-.changes time { color: var(--soft); }
+figure, figure ul { margin: 0; padding: 0; list-style: none; }
+figure svg { display: block; width: 100%; height: 8rem; border-bottom: 1px solid var(--line); }
+figure path { fill: var(--mark); }
+figure li::before { content: ''; display: inline-block; width: .7em; height: .7em; margin-right: .5em; background: var(--mark); }
+figure .changes { --mark: var(--link); }
+figure .healthy { --mark: var(--good); }
+figure .degraded { --mark: var(--warn); }
+figure .refusing { --mark: var(--bad); }
+.axis { display: flex; justify-content: space-between; font-size: .85rem; color: var(--soft); }
 #live { margin: 0; }
 .stale main { opacity: .55; }
 .stale #live { color: var(--bad); font-weight: bold; }
@@ -169,7 +175,7 @@ export const renderPage = (state: PageState): string => {
 					</section>
 					${section('nodes', 'Nodes', true)}
 					<div id="reasons">${new Html(sections.reasons)}</div>
-					${section('changes', 'Recent changes')} ${section('details', 'This node')}
+					${section('activity', 'Last hour')} ${section('details', 'This node')}
 				</main>
 				<footer>
 					<nav aria-label="Machine-readable status">

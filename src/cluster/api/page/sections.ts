@@ -2,8 +2,9 @@
 import {findIndispensableServers} from '../../../membership/indispensable.ts';
 import {type Reason} from '../../../membership/reason.ts';
 import {type StatusReport} from '../../../membership/report.ts';
-import {type PageChange, type PageState} from './source.ts';
-import {buildNodeRows, type StatusNode, summarizeStatus} from './summary.ts';
+import {type ActivityMinute, HEALTH_LEVELS} from './activity.ts';
+import {type PageState} from './source.ts';
+import {buildNodeRows, countNoun, type StatusNode, summarizeStatus} from './summary.ts';
 
 /** Trusted HTML, which `markup` inserts without escaping. */
 export class Html {
@@ -185,25 +186,48 @@ const renderDetails = ({report}: PageState): Html => {
 	</dl>`;
 };
 
-const findNodeName = ({node, servers, members}: StatusReport, uuid: string): string =>
-	uuid === node.uuid
-		? node.hostname
-		: (servers.find(server => server.uuid === uuid)?.address ??
-			members.find(member => member.uuid === uuid)?.addresses[0] ??
-			uuid);
+/** In SVG units, of which a minute is 10 wide. The bars of the health differ in height as well as in colour. */
+const CHART = {changesHeight: 100, height: 130, healthHeights: {healthy: 6, degraded: 14, refusing: 22}};
 
-const renderChanges = ({report, changes}: PageState): Html => {
-	if (changes === undefined) return markup`<p>Hidden by the page-changes setting.</p>`;
-	if (changes.length === 0) return markup`<p>None since hekafsd started.</p>`;
-	const renderChange = ({timeMs, node, operation, names}: PageChange): Html => {
-		const detail = names === undefined ? EMPTY : markup` <code>${names.path}</code> by ${names.user}`;
-		return markup`<li>
-			${renderTime(new Date(timeMs).toISOString())} <strong>${operation}</strong>${detail} on ${findNodeName(report, node)}
-		</li>`;
-	};
-	return markup`<ol class="changes">
-		${changes.map(renderChange)}
-	</ol>`;
+/** Draws one bar for each minute, upwards from the y coordinate `base`. */
+const renderBars = (style: string, base: number, heights: readonly number[]): Html => {
+	const bars = heights.map((height, i) =>
+		height === 0 ? '' : `M${i * 10 + 1} ${base}v-${height}h8v${height}z`,
+	);
+	return markup`<path class="${style}" d="${bars.join('')}" />`;
+};
+
+const formatMinute = ({startMs}: ActivityMinute): string =>
+	`${new Date(startMs).toISOString().slice(11, 16)} UTC`;
+
+/** The caption is the legend, and replaces the chart for screen readers. */
+const renderActivity = ({activity}: PageState): Html => {
+	const counts = activity.map(({changes}) => changes);
+	const [total, peak] = [counts.reduce((sum, count) => sum + count, 0), Math.max(1, ...counts)];
+	const changeHeights = counts.map(count => Math.ceil((count * CHART.changesHeight) / peak));
+	const levels = HEALTH_LEVELS.filter(level => activity.some(({health}) => health === level));
+	const healthBars = levels.map(level => {
+		const heights = activity.map(({health}) => (health === level ? CHART.healthHeights[level] : 0));
+		return renderBars(level, CHART.height, heights);
+	});
+	const legend = levels.map(level => {
+		const minutes = activity.filter(({health}) => health === level);
+		const last = level === 'healthy' ? '' : `, last at ${formatMinute(minutes.at(-1)!)}`;
+		return markup`<li class="${level}">${countNoun(minutes.length, 'minute')} ${level}${last}</li>`;
+	});
+	return markup`<figure>
+		<svg viewBox="0 0 ${activity.length * 10} ${CHART.height}" preserveAspectRatio="none" role="img"
+			aria-label="Changes per minute, above this node's worst health in each minute">
+			${renderBars('changes', CHART.changesHeight, changeHeights)} ${healthBars}
+		</svg>
+		<p class="axis"><span>${formatMinute(activity[0]!)}</span> <span>${formatMinute(activity.at(-1)!)}</span></p>
+		<figcaption>
+			<ul>
+				<li class="changes">${countNoun(total, 'change')}${total === 0 ? '' : `, at most ${peak} per minute`}</li>
+				${legend}
+			</ul>
+		</figcaption>
+	</figure>`;
 };
 
 const renderTitle = ({report}: PageState): Html =>
@@ -215,7 +239,7 @@ const RENDERERS = {
 	summary: renderSummary,
 	nodes: renderNodes,
 	reasons: renderReasons,
-	changes: renderChanges,
+	activity: renderActivity,
 	details: renderDetails,
 } as const;
 export type SectionId = keyof typeof RENDERERS;

@@ -22,7 +22,7 @@ export interface StatusNode {
 	readonly state: 'up' | 'down' | 'not-connected' | 'not-joined' | 'unknown';
 }
 
-const countNoun = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;
+export const countNoun = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;
 
 const describeQuorum = ({set, servers}: StatusReport): StatusLine => {
 	if (set === null) return {label: 'Quorum', text: 'no config servers known'};

@@ -35,7 +35,6 @@ test('uses the documented defaults without flags', t => {
 		history: {days: 30, limitBytes: 128 << 20, fileLimitBytes: 16 << 20},
 		quarantineDays: 90,
 		quarantineLimitBytes: 256 << 20,
-		pageChanges: 'plain',
 		watchers: true,
 		plugins: '/etc/hekafs.d',
 		validatorTimeoutMs: 1000,
@@ -51,7 +50,7 @@ test('parses every flag', t => {
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --daemonize --workers 6 --mirror-limit 3 ' +
 		'--history-days 2 --history-limit 9 --history-file-limit 4 ' +
-		'--write-quorum connected --split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
+		'--write-quorum connected --split-brain ask --scrub-interval 0 --quarantine-days 7 --quarantine-limit 5 --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -76,7 +75,6 @@ test('parses every flag', t => {
 		history: {days: 2, limitBytes: 9 << 20, fileLimitBytes: 4 << 20},
 		quarantineDays: 7,
 		quarantineLimitBytes: 5 << 20,
-		pageChanges: 'names',
 		watchers: false,
 		plugins: '/p',
 		validatorTimeoutMs: 500,

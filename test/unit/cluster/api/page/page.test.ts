@@ -1,18 +1,19 @@
 /** The status page: its content in each state, HTML escaping, and security headers. */
 import {createHash} from 'node:crypto';
 import test from 'ava';
+import {ActivityRecorder} from '../../../../../src/cluster/api/page/activity.ts';
 import {PAGE_HEADERS, renderPage} from '../../../../../src/cluster/api/page/document.ts';
 import {markup, renderSections} from '../../../../../src/cluster/api/page/sections.ts';
 import {type PageState} from '../../../../../src/cluster/api/page/source.ts';
 import {type Generation} from '../../../../../src/membership/ids.ts';
-import {NODE_A, NODE_B, REPORT, startNode} from '../../../../support/http-node.ts';
+import {NODE_B, REPORT, startNode} from '../../../../support/http-node.ts';
 import {serverOf, setOf, uuidOf} from '../../../../support/sets.ts';
 
 const STATE: PageState = {
 	report: REPORT,
 	markers: new Set(REPORT.servers.map(server => server.uuid)),
 	healsPeak: 0,
-	changes: [],
+	activity: new ActivityRecorder().list(0),
 	peerPort: 8080,
 };
 const SET = setOf(3, [1, 2, 3]);
@@ -131,17 +132,21 @@ test('omits quorum, heals and the node table for a local backend', t => {
 	t.false(details.includes('Brick'));
 });
 
-test('shows recent changes with or without names, or hides them', t => {
-	const change = {timeMs: Date.UTC(2026, 0, 2, 3, 4, 5), node: NODE_B, operation: 'write'};
-	const shown = (changes: PageState['changes']): string =>
-		stripTags(renderSections({...STATE, changes}).changes);
-	t.regex(shown([change]), /^2026-01-02 03:04:05 UTC write on \S+$/);
-	t.regex(
-		shown([{...change, node: NODE_A, names: {path: 'tenants/a', user: 'uid 0 (sh)'}}]),
-		new RegExp(`write tenants/a by uid 0 \\(sh\\) on ${REPORT.node.hostname}$`),
+test('draws the changes and the health of the last hour, and repeats them in words', t => {
+	const at = (minute: number): number => Date.UTC(2026, 0, 2, 3, minute);
+	const activity = new ActivityRecorder();
+	activity.recordHealth('healthy', at(56));
+	activity.recordHealth('refusing', at(58));
+	activity.recordHealth('healthy', at(58));
+	for (const minute of [0, 59, 59, 59, 59]) activity.addChange(at(minute), at(59));
+	const html = renderSections({...STATE, activity: activity.list(at(59))}).activity;
+	t.is(
+		stripTags(html),
+		'03:00 UTC 03:59 UTC 5 changes, at most 4 per minute 3 minutes healthy 1 minute refusing, last at 03:58 UTC',
 	);
-	t.regex(shown([]), /^None/);
-	t.is(shown(undefined), 'Hidden by the page-changes setting.');
+	t.true(html.includes('class="changes" d="M1 100v-25h8v25zM591 100v-100h8v100z"'));
+	t.true(html.includes('class="refusing" d="M581 130v-22h8v22z"'));
+	t.regex(stripTags(renderSections(STATE).activity), /UTC 0 changes$/);
 });
 
 test('escapes HTML in node names, versions, reasons, paths and addresses', t => {
@@ -158,7 +163,6 @@ test('escapes HTML in node names, versions, reasons, paths and addresses', t => 
 			reasons: [{code: 'mount-failed', text: evil, remedy: `\`${evil}\``}],
 		},
 		contacts: [{uuid: uuidOf(2), version: evil, ageMs: 0}],
-		changes: [{timeMs: 0, node: uuidOf(8), operation: evil, names: {path: evil, user: evil}}],
 	});
 	t.true(page.includes('&lt;img src=x onerror=alert(1)&gt;'));
 	t.false(page.includes('<img'));
