@@ -8,6 +8,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../src/system/errors.ts';
+import {ActivityRecorder} from '../../src/cluster/api/page/activity.ts';
 import {PeerClient} from '../../src/cluster/api/peer-client.ts';
 import {type ControlContext} from '../../src/cluster/api/control.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/cluster/api/server.ts';
@@ -153,7 +154,7 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 			]),
 		keyring: (records, certificate) =>
 			handleSyncRequest(credentials, computeFingerprint(certificate), records, true),
-		admit: async request => record('admit', request).then(() => ({records: []})),
+		admit: async request => record('admit', request).then(() => ({records: [], names: {}})),
 		pool: async () => record('pool').then(() => ({peers: []})),
 		retire: async ({from}) => record('retire', from),
 		connections: () => ({connections: []}),
@@ -222,7 +223,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			report: REPORT,
 			markers: undefined,
 			healsPeak: 0,
-			changes: undefined,
+			activity: new ActivityRecorder().list(0),
 			peerPort: 8080,
 		}),
 		peers: recordingPeers(calls),
