@@ -18,7 +18,7 @@ import {
 	toBytePath,
 	assumeBytePath,
 } from '../system/util/byte-path.ts';
-import {compileGlobs} from '../system/util/globs.ts';
+import {compileGlobs, namesDirectory} from '../system/util/globs.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
@@ -514,22 +514,31 @@ export class Plugins implements Validation {
 	}
 
 	/**
-	 * Validates files of a proposed tree, and applies `--validator-failure`. Logs and counts nothing.
+	 * Validates files and directories of a proposed tree. Logs and counts nothing.
 	 * @param root A copy of the tree, alone in a private directory, to which the validators' group gets access.
+	 * @param paths A directory has a final slash, and need not exist.
+	 * @param yieldsAll Whether to yield every result. By default, only those that prevent the change under
+	 *   `--validator-failure`.
 	 * @throws The system error.
 	 */
 	async *checkTree(
 		root: string,
 		paths: readonly BytePath[],
+		yieldsAll = false,
 	): AsyncGenerator<DryRunResult & {readonly path: BytePath}> {
 		const {validatorUser, validatorFailure} = this.#options;
 		await this.#loaded;
 		await prepareValidatorUser(validatorUser, {path: dirname(root), holdsMounts: true});
 		for (const path of paths) {
-			using file = new ResolvedPath(root, pathToBytes(path));
-			const content = await readFile(file.full, {flag: O.RDONLY | O.NOFOLLOW | O.NONBLOCK});
+			using file = namesDirectory(path) ? undefined : new ResolvedPath(root, pathToBytes(path));
+			const flag = O.RDONLY | O.NOFOLLOW | O.NONBLOCK;
+			const content = file === undefined ? Buffer.alloc(0) : await readFile(file.full, {flag});
 			for (const each of await this.#validators.dryRun(decodePath(path), content, root))
-				if (each.result === 'rejected' || (each.result === 'failed' && validatorFailure === 'refuse'))
+				if (
+					yieldsAll ||
+					each.result === 'rejected' ||
+					(each.result === 'failed' && validatorFailure === 'refuse')
+				)
 					yield {...each, path};
 		}
 	}

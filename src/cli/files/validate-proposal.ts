@@ -1,5 +1,6 @@
-/** Runs this node's validators on the files of a proposed change, with a copy of the tree as it would be afterwards. */
-import {rmSync, symlinkSync} from 'node:fs';
+/** Runs this node's validators on a proposed change, with a copy of the tree as it would be afterwards. */
+import {readlinkSync, realpathSync, rmSync, symlinkSync, unlinkSync} from 'node:fs';
+import {resolve} from 'node:path';
 import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
 import {sanitizeText} from '../../cluster/api/responses.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -11,8 +12,16 @@ import {displayPath} from '../../store/journal/log.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {type BytePath, isWithin, pathToBytes, joinPath, assumeBytePath} from '../../system/util/byte-path.ts';
-import {compileGlobs} from '../../system/util/globs.ts';
+import {
+	type BytePath,
+	isWithin,
+	pathToBytes,
+	joinPath,
+	assumeBytePath,
+	listAncestors,
+	toBytePath,
+} from '../../system/util/byte-path.ts';
+import {compileGlobs, namesDirectory} from '../../system/util/globs.ts';
 import {type CommandContext} from '../context.ts';
 import {formatSize} from '../format.ts';
 import {type Proposal, fetchLines} from './commit.ts';
@@ -25,11 +34,44 @@ const COPY_PARENT = '/dev/shm';
 const COPY_MAX_BYTES = 48 << 20;
 const PAGE_BYTES = 4096;
 
-/** A file that a validator has not accepted. */
+/** A file or directory that a validator has not accepted. */
 interface ProposalRejection {
+	/** A directory has a final slash. */
 	readonly path: BytePath;
 	readonly why: string;
 }
+
+/**
+ * Follows an absolute path up to the mount point, possibly through symbolic links such as /etc/nginx.
+ * @param linksLeft The default is the limit in path_resolution(7).
+ * @returns The rest of the path, which need not exist yet; undefined if the path leads elsewhere.
+ */
+const findPathInMount = (mountpoint: string, absolute: BytePath, linksLeft = 40): string | undefined => {
+	for (const prefix of linksLeft > 0 ? [...listAncestors(absolute).slice(1), absolute] : []) {
+		const rest = absolute.slice(prefix.length);
+		if (resolve(prefix) === mountpoint) return `.${rest}`;
+		try {
+			const target = resolve(prefix, '..', readlinkSync(pathToBytes(prefix), 'latin1'));
+			return findPathInMount(mountpoint, assumeBytePath(target + rest), linksLeft - 1);
+		} catch (error) {
+			// Mostly EINVAL, for no link. Any user can choose the path, so no system error may prevent a deployment.
+			if (!(error instanceof Error && 'errno' in error)) throw error;
+		}
+	}
+	return undefined;
+};
+
+/** Makes an absolute link in the copy relative if it leads into the mount, where a validator would see the old files. */
+const redirectLink = (root: string, copy: string, path: BytePath): void => {
+	const link = fullPath(copy, path);
+	const target = toBytePath(readlinkSync(link, 'buffer'));
+	const inside = target.startsWith('/')
+		? findPathInMount(realpathSync.native(root, 'latin1'), target)
+		: undefined;
+	if (inside === undefined) return;
+	unlinkSync(link);
+	symlinkSync(Buffer.from('../'.repeat(listAncestors(path).length) + inside, 'latin1'), link);
+};
 
 const copyProposedTree = async (
 	{changes, source, proposed}: Proposal,
@@ -42,8 +84,10 @@ const copyProposedTree = async (
 		...changes.flatMap(({what, path}) => (what === 'adjust' ? [] : [path])),
 	]);
 	// The copy must contain no set-user-ID program, and nothing that a validator can change.
-	const copy = (from: string, path: BytePath, entry: ScannedFile): void =>
+	const copy = (from: string, path: BytePath, entry: ScannedFile): void => {
 		copyEntry(from, path, fullPath(target, path), {...entry, mode: entry.mode & 0o755});
+		if (entry.kind === 'symlink') redirectLink(root, target, path);
+	};
 	const current = await scanTree(root, {signal, includes: path => !replaced.has(path), skipsDamage: true});
 	let bytes = 0;
 	for (const [path, entry] of current)
@@ -55,8 +99,9 @@ const copyProposedTree = async (
 				symlinkSync(fullPath(root, path), fullPath(target, path));
 			else if (entry.kind !== 'other') copy(root, path, entry);
 		} catch (error) {
-			// Another writer has just removed or replaced the file, or it is in split brain.
-			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'ESTALE', 'ELOOP', 'EINVAL', 'EIO')) throw error;
+			// Another writer has just removed or replaced the file, it is in split brain, or a link is too long to redirect.
+			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'ESTALE', 'ELOOP', 'EINVAL', 'EIO', 'ENAMETOOLONG'))
+				throw error;
 			rmSync(fullPath(target, path), {force: true});
 		}
 	for (const {what, path} of changes) {
@@ -72,21 +117,36 @@ const copyProposedTree = async (
 	}
 };
 
+/** Returns the paths that a validator matches, each once. */
+export const selectValidated = ({plugins}: StatusReport, paths: readonly BytePath[]): BytePath[] => {
+	const matches = compileGlobs(plugins?.validators.flatMap(({patterns}) => patterns) ?? []);
+	return [...new Set(paths)].filter(path => matches(pathToBytes(path).toString()));
+};
+
+/** Returns the ancestors of a path as directory validators match them: with a final slash. */
+export const listEnclosingDirectories = (path: BytePath): BytePath[] =>
+	listAncestors(path).map(each => assumeBytePath(`${each}/`));
+
+/** Lists the files that a proposal writes, and the directories in which it changes anything. */
+const listAffected = ({changes, current}: Proposal): BytePath[] => [
+	...changes.flatMap(({what, kind, path}) => (what !== 'remove' && kind === 'file' ? [path] : [])),
+	...changes.flatMap(({kind, path}) => {
+		// A symbolic link may stand for a directory.
+		const isFile = kind === 'file' && (current.get(path)?.kind ?? 'file') === 'file';
+		return listEnclosingDirectories(isFile ? path : joinPath(path, assumeBytePath('-')));
+	}),
+];
+
 /**
- * Lists all rejections of the files that a proposal writes.
+ * Runs the validators of some paths on a copy of the proposed tree; see `Plugins.checkTree`.
  * @throws HekafsError HEKAFS_REFUSED if the tree cannot be copied; as `runOperation`.
  */
-const findRejections = async (
+export const validateProposedTree = async (
 	context: CommandContext,
-	{plugins, mountpoint}: StatusReport,
+	mountpoint: string,
 	proposal: Proposal,
-): Promise<readonly ProposalRejection[]> => {
-	const matches = compileGlobs(plugins?.validators.flatMap(({patterns}) => patterns) ?? []);
-	const paths = proposal.changes.flatMap(({what, kind, path}) =>
-		what !== 'remove' && kind === 'file' && matches(pathToBytes(path).toString()) ? [path] : [],
-	);
-	if (paths.length === 0) return [];
-	const isLarge = (path: BytePath): boolean => proposal.proposed.get(path)!.size > VALIDATE_MAX_BYTES;
+	request: {readonly paths: BytePath[]; readonly all?: boolean},
+): Promise<ReadonlyArray<DryRunResult & {readonly path: BytePath}>> => {
 	using copy = new UnpackDirectory(COPY_PARENT);
 	await copyProposedTree(proposal, mountpoint, copy.tree, context.signal).catch((cause: unknown) => {
 		throw new HekafsError('HEKAFS_REFUSED', 'cannot copy the tree for the validators', {
@@ -95,10 +155,24 @@ const findRejections = async (
 		});
 	});
 	// Cast: only root can serve this socket.
-	const results = (await fetchLines(context, '/v1/validate-tree', {
-		root: copy.tree,
+	return (await fetchLines(context, '/v1/validate-tree', {root: copy.tree, ...request})) as ReadonlyArray<
+		DryRunResult & {readonly path: BytePath}
+	>;
+};
+
+/** Lists all rejections of a proposal. Throws as `validateProposedTree`. */
+const findRejections = async (
+	context: CommandContext,
+	report: StatusReport,
+	proposal: Proposal,
+): Promise<readonly ProposalRejection[]> => {
+	const paths = selectValidated(report, listAffected(proposal));
+	if (paths.length === 0) return [];
+	const isLarge = (path: BytePath): boolean =>
+		!namesDirectory(path) && proposal.proposed.get(path)!.size > VALIDATE_MAX_BYTES;
+	const results = await validateProposedTree(context, report.mountpoint, proposal, {
 		paths: paths.filter(path => !isLarge(path)),
-	})) as ReadonlyArray<DryRunResult & {readonly path: BytePath}>;
+	});
 	return [
 		...paths.filter(isLarge).map(path => ({
 			path,
@@ -129,7 +203,15 @@ export const requireAccepted = async (
 		});
 };
 
-/** Omits rejected files until the validators accept the rest. Throws as `findRejections`. */
+/** Returns the path below which a rejection omits all changes. A directory that stays needs its ancestors. */
+const findOmittedTop = ({changes, current}: Proposal, rejected: BytePath): BytePath => {
+	const isRemoved = (directory: BytePath): boolean =>
+		current.get(directory)?.kind === 'directory' &&
+		changes.some(({what, path}) => path === directory && what !== 'adjust');
+	return listAncestors(rejected).find(isRemoved) ?? assumeBytePath(rejected.replace(/\/$/, ''));
+};
+
+/** Omits rejected files and directories until the validators accept the rest. Throws as `findRejections`. */
 export const omitRejected = async (
 	context: CommandContext,
 	report: StatusReport,
@@ -137,7 +219,8 @@ export const omitRejected = async (
 ): Promise<{readonly proposal: Proposal; readonly rejected: readonly Inexactness[]}> => {
 	const found = await findRejections(context, report, proposal);
 	if (found.length === 0) return {proposal, rejected: []};
-	const isKept = (path: BytePath): boolean => !found.some(each => isWithin(path, each.path));
+	const omitted = found.map(({path}) => findOmittedTop(proposal, path));
+	const isKept = (path: BytePath): boolean => !omitted.some(top => isWithin(path, top));
 	const rest = await omitRejected(context, report, {
 		...proposal,
 		changes: proposal.changes.filter(({path}) => isKept(path)),

@@ -1,13 +1,20 @@
 /** `hfs_config validate`: runs this node's validators on a file without saving it. */
-import {createReadStream} from 'node:fs';
+import {chmodSync, createReadStream, mkdirSync, writeFileSync} from 'node:fs';
 import {basename, resolve} from 'node:path';
 import * as z from 'zod';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
 import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {type StatusReport} from '../../membership/report.ts';
+import {fullPath, scanTree} from '../../store/backup/scan.ts';
+import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {getParentPath, toBytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type CommandContext, type RegisterCommand, runOperation} from '../context.ts';
+import {planApply, scanTarget} from '../files/apply-plan.ts';
 import {resolvePathArgument} from '../files/history.ts';
+import {listEnclosingDirectories, selectValidated, validateProposedTree} from '../files/validate-proposal.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {type Paint, createPainter} from '../terminal.ts';
 
@@ -104,6 +111,38 @@ const runValidators = async (
 	return parseReply(line);
 };
 
+/**
+ * Runs the validators of the directories that contain a path, on a copy of the tree with the content at that path.
+ * @throws HekafsError as `planApply` and `validateProposedTree`.
+ */
+const runDirectoryValidators = async (
+	context: CommandContext,
+	report: StatusReport,
+	given: string,
+	content: Buffer,
+): Promise<ValidateReply['validators']> => {
+	const [{signal}, root] = [context, report.mountpoint];
+	const path = toBytePath(Buffer.from(toRootRelativePath(given, root)));
+	const paths = selectValidated(report, listEnclosingDirectories(path));
+	if (paths.length === 0) return [];
+	using draft = new UnpackDirectory();
+	mkdirSync(fullPath(draft.tree, getParentPath(path)), {recursive: true});
+	writeFileSync(fullPath(draft.tree, path), content);
+	chmodSync(fullPath(draft.tree, path), 0o644);
+	const entries = await scanTree(draft.tree, {signal});
+	using copies = new UnpackDirectory();
+	const proposal = planApply(
+		{directory: draft.tree, top: '', entries, listed: new Set()},
+		{root, current: await scanTarget(root, path, signal)},
+		{},
+		copies,
+		signal,
+	);
+	return replySchema.shape.validators.parse(
+		await validateProposedTree(context, root, proposal, {paths, all: true}),
+	);
+};
+
 const formatReply = ({path, validators}: ValidateReply, paint: Paint): string => {
 	if (validators.length === 0)
 		return `${path}: no validator matches this path. Use --as PATH to validate the file under another path.\n`;
@@ -118,6 +157,7 @@ const formatReply = ({path, validators}: ValidateReply, paint: Paint): string =>
 
 const AFTER_HELP = `
 Without --as, a file outside the mount is validated as if it were copied to the root.
+Validators of a directory see the present tree with this one file replaced.
 
 Exit codes: 0 accepted, ${EXIT.refused} rejected, ${EXIT.failure} a validator failed, ${EXIT.degraded} no validator matches the path.
 
@@ -136,12 +176,15 @@ export const addValidate: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async (file: string, options: {as?: string}) => {
 				const {out, err, outColours} = context.terminal;
-				const {mountpoint, plugins} = (await fetchStatus(context)).report;
+				const {report} = await fetchStatus(context);
+				const {mountpoint, plugins} = report;
 				const path =
 					options.as === undefined
 						? defaultTarget(file, mountpoint)
 						: await resolvePathArgument(context, options.as);
-				const reply = await runValidators(context, path, await readContent(file));
+				const content = await readContent(file);
+				const reply = await runValidators(context, path, content);
+				reply.validators.push(...(await runDirectoryValidators(context, report, path, content)));
 				const result = overallResult(reply);
 				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, createPainter(outColours)));
 				if ((plugins?.problems.length ?? 0) > 0)

@@ -82,7 +82,7 @@ export const CONTROL_ENDPOINTS = {
 	/** Sends one line for each result of `Plugins.checkTree`. */
 	'/v1/validate-tree': {
 		handler: 'control.validateTree',
-		request: z.object({root: nonEmpty, paths: z.array(bytePath)}),
+		request: z.object({root: nonEmpty, paths: z.array(bytePath), all: flag}),
 		maxBodyBytes: TREE_BODY_BYTES,
 	},
 	/**

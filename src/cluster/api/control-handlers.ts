@@ -279,11 +279,11 @@ export class DaemonControl implements Service<'control'> {
 	}
 
 	async validateTree(
-		{root, paths}: ControlRequest<'/v1/validate-tree'>,
+		{root, paths, all}: ControlRequest<'/v1/validate-tree'>,
 		{line}: ControlContext,
 	): Promise<ControlResult> {
 		await using _checked = await openPrivateDirectory(dirname(root), process.pid);
-		for await (const rejection of this.#options.plugins.checkTree(root, paths)) line(toAsciiJson(rejection));
+		for await (const result of this.#options.plugins.checkTree(root, paths, all)) line(toAsciiJson(result));
 		return {text: ''};
 	}
 

@@ -62,10 +62,11 @@ export const parseHeaderSettings = (header: string): ReadonlyMap<string, string>
 	);
 
 /** Returns the patterns of a command's `hekafs-paths` line, or a `problem` if they are missing or invalid. */
-export const parseCommandPatterns = ({
-	settings,
-}: Pick<PluginFile, 'settings'>): ReturnType<typeof checkPatterns> =>
-	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? []);
+export const parseCommandPatterns = (
+	{settings}: Pick<PluginFile, 'settings'>,
+	options?: Parameters<typeof checkPatterns>[1],
+): ReturnType<typeof checkPatterns> =>
+	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? [], options);
 
 const readHeader = async (file: string): Promise<string> => {
 	// The path may not have been verified, and a user could have replaced the file with a FIFO or a terminal.

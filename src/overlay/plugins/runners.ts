@@ -12,7 +12,7 @@ import {type UnprivilegedUser} from './validator-user.ts';
 
 /** Content to validate. */
 export interface ValidatorJob {
-	/** Relative to the root of the filesystem. */
+	/** Relative to the root of the filesystem. A directory has a final slash, and an empty content. */
 	readonly path: string;
 	readonly content: Uint8Array;
 	/** A directory in which the tree can be read; empty while nothing is mounted. */
@@ -133,7 +133,7 @@ export class CommandRunner implements ValidatorRunner {
 	}
 
 	async load(): Promise<readonly string[] | {readonly problem: string}> {
-		const patterns = parseCommandPatterns(this.#plugin);
+		const patterns = parseCommandPatterns(this.#plugin, {allowsDirectories: true});
 		if ('problem' in patterns)
 			return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
 		const problem = this.#user && (await this.#testAccess(this.#user));
@@ -313,7 +313,7 @@ export class ModuleRunner implements ValidatorRunner {
 		const patterns =
 			'problem' in first
 				? {problem: first.problem}
-				: checkPatterns(first.kind === 'ready' ? first.paths : undefined);
+				: checkPatterns(first.kind === 'ready' ? first.paths : undefined, {allowsDirectories: true});
 		if ('problem' in patterns) {
 			child.kill();
 			if (this.#process === child) this.stop();

@@ -2,7 +2,7 @@
  * Loads the validators of a folder, reloads them when their files change, queues their jobs, and keeps the recent
  * rejections.
  */
-import {compileGlobs} from '../../system/util/globs.ts';
+import {compileGlobs, namesDirectory} from '../../system/util/globs.ts';
 import {realClock} from '../../system/util/wait.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {
@@ -226,9 +226,9 @@ export class Validators {
 		return [...this.#loaded.values()].map(({validator}) => validator);
 	}
 
-	/** The union of all validators' patterns. */
+	/** The union of all validators' patterns for files. Plain writes are not staged for a directory's pattern. */
 	get patterns(): readonly string[] {
-		return [...new Set(this.all.flatMap(({patterns}) => patterns))];
+		return [...new Set(this.all.flatMap(({patterns}) => patterns))].filter(each => !namesDirectory(each));
 	}
 
 	get problems(): readonly PluginProblem[] {

@@ -100,7 +100,7 @@ test('retries a failed load with backoff even if the file is unchanged, and logs
 	let started = 0;
 	setSandboxSpawner((_argv, {onMessage}) => {
 		started++;
-		if (!isKilled) setImmediate(() => onMessage?.({kind: 'ready', paths: ['*']}));
+		if (!isKilled) setImmediate(() => onMessage?.({kind: 'ready', paths: ['*', 'directory/']}));
 		const ended = new Promise<SandboxExit>(resolve => {
 			if (isKilled) resolve({code: null, how: 'it was ended by SIGKILL', output: ''});
 		});
@@ -114,6 +114,7 @@ test('retries a failed load with backoff even if the file is unchanged, and logs
 	t.deepEqual(validators.problems, [{name: 'v.mjs', problem: 'it was ended by SIGKILL'}]);
 	isKilled = false;
 	t.true(await validators.reload());
+	// The overlay gets no pattern of a directory.
 	t.deepEqual([validators.patterns, validators.problems], [['*'], []]);
 
 	isKilled = true;

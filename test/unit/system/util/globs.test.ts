@@ -48,3 +48,16 @@ test('reports why a pattern is invalid', t => {
 	] as const)
 		t.regex((checkPatterns(patterns) as {readonly problem: string}).problem, problem);
 });
+
+test('a final slash separates directories from files, and is valid only on request', t => {
+	const directories = compileGlobs(['a/', 'sites/*/']);
+	t.deepEqual(['a/', 'a', 'a/b', 'a/b/', 'sites/', 'sites/x/', 'sites/x'].filter(directories), [
+		'a/',
+		'sites/x/',
+	]);
+	t.false(compileGlobs(['a/*', '**'])('a/'));
+	t.deepEqual(checkPatterns(['a/'], {allowsDirectories: true}), ['a/']);
+	t.true('problem' in checkPatterns(['a/']));
+	for (const pattern of ['/', './', 'a//'])
+		t.true('problem' in checkPatterns([pattern], {allowsDirectories: true}));
+});
