@@ -22,6 +22,7 @@ import {
 	listAncestors,
 } from '../../system/util/byte-path.ts';
 import {formatCount} from '../format.ts';
+import {type AccessRule, applyAccessRules, readAccessRules} from './access-rules.ts';
 import {requireNothingInTheWay, type Proposal, requireUnreserved} from './commit.ts';
 import {listParents} from './past-plan.ts';
 
@@ -43,6 +44,7 @@ export interface LocalSource {
 	/** Relative to `directory`. */
 	readonly entries: TreeScan;
 	readonly isExcluded?: IsExcluded;
+	readonly rules?: readonly AccessRule[];
 	/** As in `ExtractedArchive`. Default: all directories. */
 	readonly listed?: ReadonlySet<BytePath> | undefined;
 }
@@ -82,8 +84,8 @@ export const wrongTypeError = (path: BytePath, type: string): HekafsError =>
 	});
 
 /**
- * Scans a local directory, without `.git` and the excluded entries.
- * @throws HekafsError HEKAFS_USAGE if it cannot be read; HEKAFS_REFUSED for a special file or a reserved name.
+ * Scans a local directory, without `.git` and the excluded entries. The rules of an excluded file still apply.
+ * @throws HekafsError HEKAFS_USAGE if it cannot be read or has invalid rules; HEKAFS_REFUSED for a special file or a reserved name.
  */
 export const scanSource = async (
 	directory: string,
@@ -115,7 +117,7 @@ export const scanSource = async (
 				{remedy: 'Move it out of the tree. Devices, FIFOs and sockets are not supported.'},
 			);
 	}
-	return {directory, top, entries, isExcluded};
+	return {directory, top, entries, isExcluded, rules: await readAccessRules(directory, top, found)};
 };
 
 /** @throws HekafsError HEKAFS_REFUSED if an entry has a POSIX ACL. */
@@ -153,10 +155,10 @@ const requireNoWiderModes = (proposed: TreeScan, current: TreeScan): void => {
 	if (widened.length > 0)
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
-			`--perms would give group or others more access:${formatList(widened)}`,
+			`the modes of the source would give group or others more access:${formatList(widened)}`,
 			{
 				remedy:
-					'Nothing was changed. Git stores no private modes, so omit --perms for its files. If these modes are intended, add --widen.',
+					'Nothing was changed. Check .hekafs-access, and omit --perms for files from git, which stores no private modes. If these modes are intended, add --widen.',
 			},
 		);
 };
@@ -173,7 +175,7 @@ const assignAccess = (
 	entries: DigestedTree,
 	current: TreeScan,
 	{perms, executability, owner}: CopyFlags,
-	top: BytePath,
+	{top, rules = []}: Pick<LocalSource, 'top' | 'rules'>,
 	isImplied: (path: BytePath) => boolean,
 ): DigestedTree => {
 	const proposed = new Map<BytePath, DigestedFile>();
@@ -192,7 +194,8 @@ const assignAccess = (
 		const {uid, gid} = owner === true && isBelow ? entry : base;
 		const mode =
 			executability === true && entry.kind === 'file' ? copyExecutability(base.mode, entry.mode) : base.mode;
-		proposed.set(path, {...entry, uid, gid, mode: perms === true && isBelow ? entry.mode : mode});
+		const undeclared = {uid, gid, mode: perms === true && isBelow ? entry.mode : mode};
+		proposed.set(path, {...entry, ...applyAccessRules(rules, path, entry.kind, undeclared)});
 	}
 	return proposed;
 };
@@ -205,7 +208,7 @@ const assignAccess = (
  *   need a further option.
  */
 export const planApply = (
-	{directory, top, entries, listed, isExcluded = NOTHING_EXCLUDED}: LocalSource,
+	{directory, top, entries, listed, rules = [], isExcluded = NOTHING_EXCLUDED}: LocalSource,
 	{root, current}: {readonly root: string; readonly current: TreeScan},
 	flags: CopyFlags,
 	into: UnpackDirectory,
@@ -224,7 +227,7 @@ export const planApply = (
 	const ancestors = listParents(top).map(path => [path, own.get('')!] as const);
 	const moved = [...own].map(([path, entry]) => [path === '' ? top : joinPath(top, path), entry] as const);
 	const proposed = withoutIdentity(
-		assignAccess(new Map([...ancestors, ...moved]), current, flags, top, isImplied),
+		assignAccess(new Map([...ancestors, ...moved]), current, flags, {top, rules}, isImplied),
 	);
 	if (flags.widen !== true) requireNoWiderModes(proposed, current);
 	const digested = addDigests(

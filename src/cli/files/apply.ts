@@ -190,21 +190,24 @@ export const registerApply: RegisterCommand = (program, context) => {
 			(pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
 		)
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
-		.option('--widen', 'let --perms give group and others more access to existing files')
+		.option('--widen', 'let --perms and .hekafs-access give group and others more access to existing files')
 		.option('--no-executability', 'keep the executable bits of existing files')
 		.option('--owner', 'take the owners and groups from SOURCE')
 		.option('--if-match <digest>', 'fail if PATH has changed since --dry-run printed this digest')
 		.addHelpText(
 			'after',
 			`
-All nodes see all changes or none. Nothing is changed if a validator rejects a
-file, or if PATH changes after the comparison; the exit code is then 6. It is 1
+All nodes see all changes or none. Nothing is changed if a validator rejects the
+result, or PATH changes after the comparison; the exit code is then 6. It is 1
 with --wait unless the hooks have succeeded, even if there is nothing to change.
 
 Existing files keep their owner, mode and extended attributes, except that the
 executable bit follows SOURCE. New files belong to root, and have their mode in
 SOURCE without write access for group and others. --perms and --owner refuse a
 SOURCE with ACLs. .git is skipped, and symbolic links are not followed.
+
+A file .hekafs-access in SOURCE declares owners and modes, and overrides all of
+the above. Its lines are PATTERN MODE [USER [GROUP]], such as: *.key 0600
 
 Examples: review and deploy a checkout; deploy a commit unattended
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --wait

@@ -1,9 +1,10 @@
 /** Reading the source of `apply` and `init --from`, and planning the changes. */
 import {execFileSync} from 'node:child_process';
-import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
+import {chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
+import {applyAccessRules} from '../../../../src/cli/files/access-rules.ts';
 import {
 	type CopyFlags,
 	planApply,
@@ -216,4 +217,69 @@ test('refuses to replace an excluded entry or its directory', async t => {
 		await t.throwsAsync(plan(cwd, {delete: true}, {exclude: [pattern]}), {
 			message: /^p\/d is or contains an excluded/,
 		});
+});
+
+test('declared modes apply at any depth, and the last line and the innermost file win', async t => {
+	const cwd = prepare(
+		t,
+		String.raw`cd src; mkdir -p keys/old sub; touch a a.key keys/old/f sub/b.key sub/c.key; ln -s a link.key
+		printf '# Secrets\r\n\r\n*.key 0600\r\nkeys/ 640\n/a.key 0400\n' >.hekafs-access; echo '/c.key 0440' >sub/.hekafs-access`,
+	);
+	t.deepEqual(await plan(cwd, {}, {exclude: ['.hekafs-access']}), [
+		'make p/keys 750',
+		'make p/keys/old 750',
+		'make p/sub 755',
+		'make p/a 644',
+		'make p/a.key 400',
+		'make p/keys/old/f 640',
+		'make p/link.key 777',
+		'make p/sub/b.key 600',
+		'make p/sub/c.key 440',
+	]);
+});
+
+test('a declared mode overrides --perms, the executable bit and an existing mode, but needs --widen', async t => {
+	const cwd = prepare(
+		t,
+		`mkdir -m 2755 root/p/d; mkdir src/d; chmod 2755 src/d; touch src/d/f root/p/d/f; chmod 775 src/d/f
+		echo 'd 0640' | tee src/.hekafs-access >root/p/.hekafs-access`,
+	);
+	for (const flags of [{}, {perms: true}, {executability: true}])
+		t.deepEqual(await plan(cwd, flags), ['replace p/d/f 640', 'adjust p/d 2750']);
+	chmodSync(join(cwd, 'root/p/d/f'), 0o600);
+	await t.throwsAsync(plan(cwd, {}), {code: 'HEKAFS_REFUSED', message: /p\/d\/f: 600 -> 640$/});
+	t.deepEqual(await plan(cwd, {widen: true}), ['replace p/d/f 640', 'adjust p/d 2750']);
+});
+
+test('declares users and groups by name or number, and each field separately', async t => {
+	const cwd = prepare(t, String.raw`printf '* 0640 root 4321\nb - 1234\nc - - root\n' >src/.hekafs-access`);
+	const {rules} = await scanSource(join(cwd, 'src'), '', signal);
+	t.deepEqual(
+		['a', 'b', 'c'].map(name =>
+			applyAccessRules(rules!, assumeBytePath(name), 'file', {mode: 0, uid: 1, gid: 1}),
+		),
+		[
+			{mode: 0o640, uid: 0, gid: 4321},
+			{mode: 0o640, uid: 1234, gid: 4321},
+			{mode: 0o640, uid: 0, gid: 0},
+		],
+	);
+});
+
+test('lists all invalid declarations with their line numbers', async t => {
+	const invalid = [
+		['a', 'expected PATTERN MODE'],
+		['a 0600 root root # key', 'expected PATTERN MODE'],
+		...['0680', '60', '4755', 'u=r'].map(mode => [`a ${mode}`, 'the mode is not']),
+		...['!a', '*.{key,pem}', './a', 'a//b', '/', '[a', 'a\\'].map(each => [`${each} 0600`, 'the pattern']),
+		['a - no-such-user', 'this node has no user "no-such-user"'],
+		['a - 4294967295', 'this node has no user'],
+		['a - - no-such-group', 'this node has no group "no-such-group"'],
+	];
+	const cwd = prepare(t, 'mkdir src/d; ln -s ../.hekafs-access src/d/.hekafs-access');
+	writeFileSync(join(cwd, 'src/.hekafs-access'), ['# Comment', ...invalid.map(([line]) => line)].join('\n'));
+	const {message} = await t.throwsAsync(plan(cwd, {}), {code: 'HEKAFS_USAGE'});
+	for (const [index, [line, problem]] of invalid.entries())
+		t.true(message.includes(`  .hekafs-access:${index + 2}: ${problem!}`), line);
+	t.regex(message, /d\/\.hekafs-access: not a regular file$/);
 });
