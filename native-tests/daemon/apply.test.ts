@@ -106,6 +106,21 @@ nativeTest(
 		t.is(await sh('stat -c %a mnt/deep/p/a'), '755\n');
 		await sh('umask 077; tar -C first -cJ d/f | hfs apply - q --yes');
 		t.is(await sh('stat -c %a mnt/q/d'), '755\n');
+		await sh(`echo secret >first/d/new.key; echo '*.key 0640 12 34' >first/.hekafs-access`);
+		const declared = await daemon.pauseAt(
+			'commit:staged',
+			async () => sh('tar -C first -c . | hfs apply - q --yes --owner'),
+			async () => {
+				const copies = await sh(
+					'grep -rlx secret backing hekafs-restore-* | xargs stat -c "%a %u:%g" | sort',
+				);
+				// The extracted archive has the mode of the source, in a private directory.
+				t.is(copies, '640 12:34\n640 12:34\n644 0:0\n');
+				t.is(await sh('stat -c %a hekafs-restore-* | uniq'), '700\n');
+			},
+		);
+		t.notRegex(declared, /secret/);
+		t.is(await sh('stat -c "%a %u:%g" mnt/q/d/new.key'), '640 12:34\n');
 	},
 );
 
@@ -197,6 +212,12 @@ nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all reject
 		'#!/bin/sh\n# hekafs-paths: p/b\ncd "$HEKAFS_ROOT"; echo $(id -u; cat p/a public private 2>&-); cmp -s - p/a',
 		0o755,
 	);
+	folder.file(
+		'site',
+		'#!/bin/sh\n# hekafs-paths: etc/web/\ncd "$HEKAFS_ROOT/$1" && cat main on/* >/dev/null && ! grep typo main on/*',
+		0o755,
+	);
+	folder.validator('each.mjs', ['users/*/'], 'return `${file.path} has ${file.content.length} bytes`;');
 	const {sh} = await start(t, daemon, folder.flags);
 	await sh(`echo public >mnt/public; echo secret >mnt/private; chmod 600 mnt/private
 		echo one | tee src/a src/b >src/removed; hfs apply src p --yes`);
@@ -207,6 +228,39 @@ nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all reject
 	t.regex(output, /p\/a: the validator module.*: 65529 three a b$/m);
 	t.regex(output, /p\/b: the validator command.*: 65529 two public$/m);
 	t.is(await sh('cat mnt/p/*'), 'one\n'.repeat(3));
+
+	// Validators of directories.
+	t.regex(
+		await sh('hfs apply src users/a --yes', 6),
+		/rejected:\n {2}users\/a\/: .*: users\/a\/ has 0 bytes\n +Nothing/,
+	);
+	// The validator must be able to reach the old files through the mount.
+	await sh(`chmod 755 .; mkdir -p web/on; cd web; echo good | tee main a b >c; echo typo >bad; ln -s ../a on/a
+		ln -s mnt/etc/web ../alias; ln -s "$OLDPWD/mnt/etc/web/b" on/b; ln -s "$OLDPWD/alias/c" on/c
+		ln -s loop ../loop; ln -s "$OLDPWD/loop" unused`);
+	const APPLY = 'hfs apply next etc/web --yes --delete';
+	const change = (script: string): string => `rm -rf next; cp -a web next; (cd next; ${script}); ${APPLY}`;
+	const id = /undo (\w{12})/.exec(await sh(change('true')))![1]!;
+	const before = await sh(LIST_TREE);
+	for (const [script, message] of [
+		[change('rm main'), /main: No such file/],
+		[change('ln -s ../bad on/bad'), /on\/bad:typo/],
+		[change('echo typo >b'), /on\/b:typo/],
+		[change('rm c'), /on\/c: No such file/],
+		[change('chmod 700 on') + ' --perms', /Permission denied/],
+		['VISUAL="sed -i s/good/typo/" hfs edit etc/web/a', /on\/a:typo/],
+		[`hfs undo ${id} --yes --force`, /etc\/web\/: the validator site rejects/],
+		['hfs validate web/bad --as etc/web/b', /rejected by site: on\/b:typo/],
+	] as const)
+		t.regex(await sh(script, 6), message);
+	t.is(await sh(LIST_TREE), before);
+	t.regex(await sh('hfs validate mnt/etc/web/b'), /accepted by site/);
+	// A rejected directory stays with its parent, and the other changes are made.
+	await sh('mkdir -p old/p; tar -C old -cf old.tar .');
+	t.regex(await sh('hfs restore old.tar --delete --inexact --yes', 3), /etc\/web\/: the validator site/);
+	t.is(await sh('ls mnt/p; cat mnt/etc/web/main'), 'good\n');
+	// Neither a plain write nor a change elsewhere runs the validator.
+	await sh('cp web/bad mnt/etc/web/main; hfs apply src etc/other --yes; cp web/main mnt/etc/web/main');
 });
 
 soakTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in time', async t => {
