@@ -44,7 +44,7 @@ argument_specs:
         description: Take the modes from the source, also for existing files.
       hekafs_deploy_widen:
         type: bool
-        description: Allow those modes to give group and others more access.
+        description: Allow those modes, or declared ones, to give group and others more access.
       hekafs_deploy_no_executability:
         type: bool
         description: Keep the executable bits of existing files.
