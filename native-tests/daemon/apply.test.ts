@@ -257,7 +257,9 @@ nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all reject
 	t.regex(await sh('hfs validate mnt/etc/web/b'), /accepted by site/);
 	// A rejected directory stays with its parent, and the other changes are made.
 	await sh('mkdir -p old/p; tar -C old -cf old.tar .');
-	t.regex(await sh('hfs restore old.tar --delete --inexact --yes', 3), /etc\/web\/: the validator site/);
+	const restored = await sh('hfs restore old.tar --delete --inexact --yes', 3);
+	t.regex(restored, /etc\/web\/: the validator site/);
+	t.notRegex(restored, /^remove +etc/m);
 	t.is(await sh('ls mnt/p; cat mnt/etc/web/main'), 'good\n');
 	// Neither a plain write nor a change elsewhere runs the validator.
 	await sh('cp web/bad mnt/etc/web/main; hfs apply src etc/other --yes; cp web/main mnt/etc/web/main');
