@@ -63,6 +63,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 	},
 	'Validators and hooks:': {
 		plugins: "Show this node's validators and hooks",
+		'run-hook': 'Run a hook again, on one node or on all',
 		validate: 'Check a file against the validators',
 	},
 	'Repair and maintain:': {

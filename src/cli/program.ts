@@ -25,6 +25,7 @@ import {
 	registerToken,
 } from './members/members.ts';
 import {registerPlugins} from './plugins/plugins.ts';
+import {registerRunHook} from './plugins/run-hook.ts';
 import {registerPurge} from './files/purge.ts';
 import {registerQuarantine} from './maintain/quarantine.ts';
 import {registerRecover} from './servers/recover.ts';
@@ -73,6 +74,7 @@ export const COMMANDS: readonly RegisterCommand[] = [
 	registerReload,
 	registerVolfile,
 	registerPlugins,
+	registerRunHook,
 	addValidate,
 	registerLocks,
 	registerApply,

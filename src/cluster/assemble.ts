@@ -10,6 +10,7 @@ import {Reporter} from './api/reporter.ts';
 import {type RouteHandlers} from './api/routes.ts';
 import {createHookReporter} from './hook-reports.ts';
 import {MachineService} from './identity/service.ts';
+import {TURN_REQUEST_MS} from '../overlay/plugins/hook-turn.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {Plugins, type PluginsOptions} from './daemon-plugins.ts';
 import {createMemberLog} from './trust/audit.ts';
@@ -20,7 +21,10 @@ import {withReachHandler} from './api/reach.ts';
 
 /** Dependencies of `assembleCluster`. */
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
-	readonly settings: Omit<PluginsOptions, 'node' | 'barriers' | 'root' | 'overlay' | 'changed' | 'log'> & {
+	readonly settings: Omit<
+		PluginsOptions,
+		'node' | 'barriers' | 'peers' | 'root' | 'overlay' | 'changed' | 'log'
+	> & {
 		readonly peerPort: number;
 		readonly pageChanges: PageSourceOptions['changes'];
 	};
@@ -76,6 +80,12 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		...settings,
 		node,
 		barriers: store.barriers,
+		peers: {
+			list: () => discovery.members().filter(({joined}) => joined !== false),
+			ask: async (peer, hook, claim) =>
+				(await dependencies.client.sendOnce(peer, '/v1/peer/hook-turn', {hook, claim}, TURN_REQUEST_MS))
+					.state,
+		},
 		root: () => node.current?.path,
 		overlay: getOverlay,
 		changed: () => reporter.publish(),

@@ -6,6 +6,7 @@ import {readFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {type CommitHookResults, CommitResults} from '../overlay/plugins/commit-results.ts';
 import {decodePath} from '../overlay/plugins/hook-schedule.ts';
+import {NO_TURN, type TurnPeers, type TurnState} from '../overlay/plugins/hook-turn.ts';
 import {prepareValidatorUser} from '../overlay/plugins/validator-user.ts';
 import {BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
 import {ResolvedPath} from '../system/backing/beneath.ts';
@@ -24,6 +25,7 @@ import {type ControllerState} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../store/journal/format.ts';
 import {escapePath, displayPath} from '../store/journal/log.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {type PluginsReport} from '../membership/report.ts';
 import {type ValidationRequest, type Validation} from '../overlay/validation/validator-client.ts';
 import {type Overlay} from '../overlay/overlay.ts';
@@ -74,6 +76,7 @@ interface DaemonHooksOptions {
 	readonly mountpoint: string;
 	readonly node: ControllerState;
 	readonly barriers: Pick<BarrierWatcher, 'isBarred'>;
+	readonly peers: Pick<TurnPeers, 'list' | 'ask'>;
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
@@ -86,6 +89,28 @@ interface HookResultsRequest {
 	readonly path?: BytePath | undefined;
 	/** Whether to report on the present content of the path instead of a transaction. */
 	readonly isQuery?: boolean;
+	/** A hook to run on demand at the first request with this ID. */
+	readonly run?: {readonly hook: string; readonly isForced: boolean} | undefined;
+}
+
+export interface HookResultsReply extends Readonly<Pick<CommitHookResults, 'isComplete'>> {
+	readonly results: Readonly<CommitHookResults['results']>;
+	/** Why the results may lack a hook. */
+	readonly warning?: string | undefined;
+	/** The hooks without a result, whether they wait for their turn, and the nodes whose failure stops them. */
+	readonly pending?:
+		| ReadonlyArray<{
+				readonly hook: string;
+				readonly isQueued: boolean;
+				readonly stoppedBy: readonly NodeUuid[];
+		  }>
+		| undefined;
+}
+
+interface TurnRequest {
+	readonly from: NodeUuid;
+	readonly hook: string;
+	readonly claim?: TurnState | undefined;
 }
 
 /** These operations can move or link a directory, and so affect paths that the record does not name. */
@@ -118,12 +143,18 @@ class DaemonHooks {
 
 	constructor(options: DaemonHooksOptions) {
 		this.#options = options;
-		const {plugins, state, mountpoint: root, changed, log} = options;
+		const {plugins, state, mountpoint: root, changed, log, node, peers} = options;
 		const stateStore = new HookStateStore(join(state, 'hooks'));
 		this.#hooks = new Hooks({
 			directory: join(plugins, HOOKS_FOLDER),
 			stateStore,
 			root,
+			peers: {
+				...peers,
+				self: node.self,
+				tasks: node.tasks,
+				canRun: () => this.#isMountVerified(node.current),
+			},
 			changed: () => {
 				changed();
 				// After a run, the next one may be due.
@@ -182,15 +213,16 @@ class DaemonHooks {
 	}
 
 	/** See `Plugins.getHookResults`. */
-	getResults({
-		id,
-		path,
-		isQuery,
-	}: HookResultsRequest): CommitHookResults & {readonly warning: string | undefined} {
+	getResults({id, path, isQuery, run}: HookResultsRequest): HookResultsReply {
+		if (run !== undefined && this.#isLoaded) {
+			const hooks = this.all.filter(({name}) => name === run.hook);
+			this.commits.addRun(id, hooks, run.isForced, this.#options.node.ports.now());
+		}
 		if (isQuery === true && this.all.length > 0 && this.commits.addQuery(id, path ?? '')) this.#requestScan();
-		const {isComplete, results} = this.commits.get(id) ?? {
+		const {isComplete, results, pending} = this.commits.get(id) ?? {
 			isComplete: this.#isLoaded && this.all.length === 0,
 			results: [],
+			pending: [],
 		};
 		// The caller reads the results incrementally, so these must come last.
 		const unusable = isComplete && path !== undefined ? this.#hooks.listUnusable(path) : [];
@@ -199,7 +231,19 @@ class DaemonHooks {
 			isComplete,
 			results: [...results, ...unusable.map(({name, problem}) => ({hook: name, problem}))],
 			warning: other && `${other.name}: ${other.problem}`,
+			pending: [...pending].map(({name, turn}) => ({
+				hook: name,
+				isQueued: turn?.isWaiting === true,
+				stoppedBy: turn?.isStopped === true ? turn.stoppedBy : [],
+			})),
 		};
+	}
+
+	/** See `Plugins.getHookTurn`. */
+	getTurn({from, hook, claim}: TurnRequest): TurnState | null {
+		if (!this.#isLoaded || this.#isStopped) return null;
+		const turn = this.all.find(({name}) => name === hook)?.turn;
+		return turn === undefined ? NO_TURN : turn.respond(from, claim);
 	}
 
 	/** Stops all hooks permanently. */
@@ -540,6 +584,11 @@ export class Plugins implements Validation {
 	 */
 	getHookResults(request: HookResultsRequest): ReturnType<DaemonHooks['getResults']> {
 		return this.#hooks.getResults(request);
+	}
+
+	/** Handles a request of another node's `HookTurn`. Returns null while hekafsd starts or stops, and without quorum. */
+	getHookTurn(request: TurnRequest): TurnState | null {
+		return this.#hooks.getTurn(request);
 	}
 
 	#recordInJournal(write: RejectedWrite): void {

@@ -1,28 +1,31 @@
-/** Gathers the results of hooks from all nodes, for `hfs_config apply --wait`. */
+/** Gathers the results of hooks from all nodes, for `hfs_config apply --wait` and `run-hook`. */
 import {randomUUID} from 'node:crypto';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {describeCauses} from '../system/errors.ts';
-import {pollUntil} from '../system/util/wait.ts';
+import {realClock, sleep} from '../system/util/wait.ts';
 import {PeerClient} from './api/peer-client.ts';
 import {type Service} from './api/routes.ts';
-import {Plugins} from './daemon-plugins.ts';
+import {type HookResultsReply, Plugins} from './daemon-plugins.ts';
 
 const POLL_MS = 200;
 const REQUEST_TIMEOUT_MS = 3000;
 
-const OLD_VERSION_REPLY = {
+const OLD_VERSION_REPLY: HookResultsReply = {
 	isComplete: true,
 	results: [],
 	warning: 'its version does not report these results',
-} as const;
+};
 
 /** The result of one hook on one node, or of the whole node if `hook` is null. */
 export interface HookReport {
 	readonly node: string;
 	readonly hook: string | null;
-	/** `none`: no hook matches. `down`: the node was already down before the wait, and still is. */
-	readonly result: 'ok' | 'failed' | 'none' | 'down' | 'unknown' | 'timeout';
+	/**
+	 * `none`: no hook matches. `down`: the node was already down before the wait, and still is. `stopped`: the hook does
+	 * not run, because it has failed on another node.
+	 */
+	readonly result: 'ok' | 'failed' | 'stopped' | 'none' | 'down' | 'unknown' | 'timeout';
 	readonly problem: string | null;
 }
 
@@ -31,14 +34,35 @@ export const createHookReporter = (
 	self: NodeUuid,
 	listMembers: () => readonly Member[],
 	client: Pick<PeerClient, 'sendOnce'>,
-	plugins: Pick<Plugins, 'getHookResults'>,
+	plugins: Pick<Plugins, 'getHookResults' | 'getHookTurn'>,
+	clock = realClock,
 ): Service<'deployments'> => ({
 	getHookResults: request => plugins.getHookResults(request),
 	getHookState: request => plugins.getHookResults({...request, isQuery: true}),
-	async awaitHooks({id, path, timeoutMs, failsFast}, {line, signal}) {
-		const [request, isQuery] = [{id: id ?? randomUUID(), path}, id === undefined];
+	runHook: request => plugins.getHookResults(request),
+	getHookTurn: request => ({state: plugins.getHookTurn(request)}),
+	async awaitHooks({id, path, timeoutMs, failsFast, run, node: only}, {line, signal}) {
+		const [request, isQuery] = [{id: id ?? randomUUID(), path}, id === undefined && run === undefined];
 		// HekaFS 0.4.0 would take a query for a transaction and wait for it, so a query has its own endpoint.
 		const endpoint = isQuery ? '/v1/peer/hook-state' : '/v1/peer/hook-results';
+		const ask = async (node: NodeUuid): Promise<HookResultsReply> =>
+			run === undefined
+				? client.sendOnce(node, endpoint, request, REQUEST_TIMEOUT_MS)
+				: client.sendOnce(node, '/v1/peer/run-hook', {id: request.id, run}, REQUEST_TIMEOUT_MS);
+		const nodes = [{uuid: self}, ...listMembers().filter(({joined}) => joined !== false)].filter(
+			({uuid}) => only === undefined || uuid === only,
+		);
+		/** The nodes from which a result can still come. */
+		const open = new Set(nodes.map(({uuid}) => uuid));
+		const replies = new Map<NodeUuid, HookResultsReply>();
+		/** A node that has failed on earlier content runs first, and the rollout continues if that run succeeds. */
+		const staysFailed = (node: NodeUuid, hook: string): boolean => {
+			const result = replies.get(node)?.results.find(each => each.hook === hook);
+			return result === undefined ? !open.has(node) : result.problem !== null;
+		};
+		/** The hooks for which a node has waited for its turn. Each of their results restarts the timeout. */
+		const rolling = new Set<string>();
+		let deadlineMs = clock.now() + timeoutMs;
 		let isCancelled = false;
 		// A rollback must not wait for the request to a node that is down.
 		let cancel = (): void => undefined;
@@ -53,27 +77,40 @@ export const createHookReporter = (
 			const poll = async (): Promise<boolean> => {
 				const reply =
 					node === self
-						? plugins.getHookResults({...request, isQuery})
-						: await client
-								.sendOnce(node, endpoint, request, REQUEST_TIMEOUT_MS)
-								.catch((error: unknown) =>
-									/path not found/.test(describeCauses(error)) ? OLD_VERSION_REPLY : undefined,
-								);
+						? plugins.getHookResults({...request, isQuery, run})
+						: await ask(node).catch((error: unknown) =>
+								/path not found/.test(describeCauses(error)) ? OLD_VERSION_REPLY : undefined,
+							);
 				if (isCancelled) return true;
 				isDown &&= reply === undefined;
-				for (const {hook, problem} of reply?.results.slice(sent) ?? [])
+				if (reply !== undefined) replies.set(node, reply);
+				const pending = reply?.pending ?? [];
+				for (const {hook, isQueued} of pending) if (isQueued) rolling.add(hook);
+				for (const {hook, problem} of reply?.results.slice(sent) ?? []) {
 					send(problem === null ? 'ok' : 'failed', hook, problem);
+					if (rolling.has(hook)) deadlineMs = clock.now() + timeoutMs;
+				}
+				const isStopped =
+					pending.length > 0 &&
+					pending.every(({hook, stoppedBy}) => stoppedBy.some(other => staysFailed(other, hook)));
+				if (isStopped) for (const {hook} of pending) send('stopped', hook);
 				sent = Math.max(sent, reply?.results.length ?? 0);
 				if (reply?.isComplete === true && reply.warning !== undefined) send('unknown', null, reply.warning);
 				else if (sent === 0 && (reply?.isComplete ?? isDown)) send(isDown ? 'down' : 'none');
-				isCancelled =
-					signal.aborted || (failsFast && reply?.results.some(({problem}) => problem !== null) === true);
+				const hasFailed = isStopped || reply?.results.some(({problem}) => problem !== null) === true;
+				isCancelled = signal.aborted || (failsFast && hasFailed);
 				if (isCancelled) cancel();
-				return reply?.isComplete === true || isDown || isCancelled;
+				return reply?.isComplete === true || isDown || isStopped || isCancelled;
 			};
-			if (!(await pollUntil(poll, {intervalMs: POLL_MS, timeoutMs}))) send('timeout');
+			while (!(await poll())) {
+				if (clock.now() >= deadlineMs) {
+					send('timeout');
+					return;
+				}
+				await sleep(clock, POLL_MS);
+			}
+			open.delete(node);
 		};
-		const nodes = [{uuid: self}, ...listMembers().filter(({joined}) => joined !== false)];
 		await Promise.race([cancelled, Promise.all(nodes.map(follow))]);
 		return {text: ''};
 	},

@@ -94,6 +94,8 @@ export interface PluginsReport {
 		/** The last finished run. `exitCode` is null if the hook was killed. */
 		readonly last: {readonly at: string; readonly exitCode: number | null; readonly tookMs: number} | null;
 		readonly lastError: {readonly at: string; readonly message: string} | null;
+		/** With `hekafs-parallel`: the nodes whose failure stops the rollout. */
+		readonly stoppedBy?: readonly NodeUuid[] | undefined;
 	}>;
 	/** Plugin files that cannot be used, and why. */
 	readonly problems: ReadonlyArray<{readonly name: string; readonly problem: string}>;
@@ -315,6 +317,7 @@ const hookSchema = z.object({
 	failed: count,
 	last: z.object({at: timeSchema, exitCode: count.nullable(), tookMs: count}).nullable(),
 	lastError: z.object({at: timeSchema, message: text(MAX_REASON_LENGTH)}).nullable(),
+	stoppedBy: z.array(nodeUuidSchema).max(MAX_MEMBERS).optional(),
 });
 
 const pluginsSchema: z.ZodType<PluginsReport> = z.object({

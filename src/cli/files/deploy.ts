@@ -39,9 +39,10 @@ export interface Deployment {
 
 export const NO_DEPLOYMENT: Deployment = {id: null, hooks: [], rollback: null};
 /** Longer than the default limit of a hook. */
-const DEFAULT_TIMEOUT_MS = 90_000;
+export const DEFAULT_TIMEOUT_MS = 90_000;
 
-const parseTimeout = (text: string): number => {
+/** Parses `--timeout` into ms. @throws HekafsError HEKAFS_USAGE. */
+export const parseTimeout = (text: string): number => {
 	const ms = parseDuration(/^\d+$/.test(text) ? `${text}s` : text);
 	if (ms === undefined)
 		throw new HekafsError(
@@ -66,6 +67,7 @@ export const printText = ({json, terminal}: CommandContext, text: string | Buffe
 const RESULT_TEXTS: Readonly<Record<HookReport['result'], string>> = {
 	ok: 'ok',
 	failed: 'failed',
+	stopped: 'not run, because it has failed on another node',
 	none: 'no hook matches',
 	down: 'down; its hooks run when it returns',
 	unknown: 'unknown',
@@ -74,11 +76,13 @@ const RESULT_TEXTS: Readonly<Record<HookReport['result'], string>> = {
 
 type HookOutcome = Pick<Deployment, 'hooks' | 'problem'>;
 
-const isFailure = ({result}: HookReport): boolean => result === 'failed' || result === 'timeout';
-const hasFailed = ({hooks, problem}: HookOutcome): boolean => problem !== undefined || hooks.some(isFailure);
+const isFailure = ({result}: HookReport): boolean => ['failed', 'stopped', 'timeout'].includes(result);
+/** Whether a wait for hooks has ended without success. */
+export const hasFailed = ({hooks, problem}: HookOutcome): boolean =>
+	problem !== undefined || hooks.some(isFailure);
 
 /** Prints and collects the selected reports as they arrive. An error or an interruption becomes the `problem`. */
-const waitForHooks = async (
+export const waitForHooks = async (
 	context: CommandContext,
 	report: StatusReport,
 	request: ControlBody<'/v1/hook-results'>,
@@ -92,9 +96,11 @@ const waitForHooks = async (
 			const each = JSON.parse(line) as HookReport;
 			if (!isSelected(each)) return;
 			hooks.push({...each, node: nameNode(each.node)});
+			// A node that is down does not receive a request to run a hook.
+			const text = each.result === 'down' && request.run !== undefined ? 'down' : RESULT_TEXTS[each.result];
 			printText(
 				context,
-				`${[nameNode(each.node), each.hook, RESULT_TEXTS[each.result], each.problem].filter(Boolean).join(': ')}\n`,
+				`${[nameNode(each.node), each.hook, text, each.problem].filter(Boolean).join(': ')}\n`,
 			);
 		});
 		return {hooks};

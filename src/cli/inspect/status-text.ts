@@ -5,6 +5,7 @@ import {type StatusReport} from '../../membership/report.ts';
 import {detailReasons} from '../../membership/report-text.ts';
 import {describeSpace} from '../../membership/space.ts';
 import {formatAge} from '../../system/util/format-age.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
 import {type Cell, renderRows, wrap} from '../../system/util/text-table.ts';
 import {formatCount, formatSize} from '../format.ts';
 import {type Colour, type Paint} from '../terminal.ts';
@@ -97,6 +98,19 @@ const formatWriters = (report: StatusReport, paint: Paint): string[] => {
 		: renderRows([header.map(text => ({text, paint: cell => paint('bold', cell)})), ...rows]);
 };
 
+/** Describes each rollout that a failure has stopped, and how to continue it. */
+const formatRollouts = (report: StatusReport, paint: Paint, width: number): string[] =>
+	(report.plugins?.hooks ?? []).flatMap(({name, stoppedBy = []}) => {
+		const nodes = stoppedBy.map(createNodeNamer(report));
+		if (nodes.length === 0) return [];
+		const command = `hfs_config run-hook ${quoteWord(name)}`;
+		const remedy = `\`hfs_config plugins\` there shows the error. Correct or undo the change, or repair the node and run \`${command} ${nodes[0]}\`. To continue regardless, run \`${command} --all --force\`.`;
+		return [
+			paint('yellow', `The rollout of the hook ${name} is stopped: it has failed on ${nodes.join(', ')}.`),
+			...wrap(remedy, width, '  '),
+		];
+	});
+
 /**
  * Formats each open problem as `code: description`, followed by its indented remedy.
  * @param width Column at which to wrap.
@@ -123,6 +137,7 @@ export const formatStatus = (
 		formatSummary(report, paint),
 		report.backend === 'local' ? [] : formatNodes(report, contacts, paint),
 		formatWriters(report, paint),
+		formatRollouts(report, paint, width),
 		formatReasons(report, paint, width),
 		report.reasons.length === 0 ? [] : [paint('dim', 'For a full diagnosis, run: hfs_config doctor')],
 	].filter(block => block.length > 0);

@@ -87,7 +87,7 @@ export const CONTROL_ENDPOINTS = {
 	},
 	/**
 	 * Sends each node's `HookReport`s as they arrive: for a transaction, or without `id` for the present content of
-	 * `path`. `failsFast` ends at the first failure.
+	 * `path`. `failsFast` ends at the first failure. With `run`, a hook is run on demand, on `node` or on all nodes.
 	 */
 	'/v1/hook-results': {
 		handler: 'deployments.awaitHooks',
@@ -96,6 +96,8 @@ export const CONTROL_ENDPOINTS = {
 			path: bytePath.optional(),
 			timeoutMs: counterSchema,
 			failsFast: flag,
+			run: z.object({hook: nonEmpty, isForced: flag}).optional(),
+			node: node.optional(),
 		}),
 	},
 	/** Starts self-heal, resolves split brain, and counts pending heals. */

@@ -51,8 +51,16 @@ const hookResultsSchemas = {
 		/** Why the results may lack a hook. */
 		warning: reasonSchema.optional(),
 		results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
+		/** See `HookResultsReply`. HekaFS 0.4.0 does not send it. */
+		pending: z
+			.array(
+				z.object({hook: reasonSchema, isQueued: z.boolean(), stoppedBy: z.array(nodeUuidSchema).readonly()}),
+			)
+			.readonly()
+			.optional(),
 	}),
 };
+const turnSchema = z.object({activeMs: z.number().min(0), hasFailed: z.boolean(), ticket: counterSchema});
 const setRequestSchema = z.object({
 	/** The server set that the request is about. */
 	set: serverSetSchema,
@@ -172,6 +180,18 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/hook-results': {handler: 'deployments.getHookResults', ...hookResultsSchemas},
 	/** The results of this node's hooks for the content that `path` has at the first request with this `id`. */
 	'/v1/peer/hook-state': {handler: 'deployments.getHookState', ...hookResultsSchemas},
+	/** Runs a hook at the first request with this `id`, and reports its result. Version 0.4.0 lacks this. */
+	'/v1/peer/run-hook': {
+		handler: 'deployments.runHook',
+		request: z.object({id: z.string(), run: z.object({hook: z.string(), isForced: z.boolean()})}),
+		reply: hookResultsSchemas.reply,
+	},
+	/** This node's `TurnState` for a hook. With `claim`, the sender is about to run it. Version 0.4.0 lacks this. */
+	'/v1/peer/hook-turn': {
+		handler: 'deployments.getHookTurn',
+		request: z.object({hook: z.string(), claim: turnSchema.optional()}),
+		reply: z.object({state: turnSchema.nullable()}),
+	},
 	/** Prepares this node for a query of the history, a backup or a transaction; see `QuiesceRequest`. */
 	'/v1/peer/quiesce': {
 		handler: 'quiescer.handle',

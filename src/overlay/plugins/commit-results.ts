@@ -11,6 +11,8 @@ export interface CommitHookResults {
 	isComplete: boolean;
 	/** In the order in which the runs have ended. `problem` is null for exit code 0. */
 	readonly results: Array<{readonly hook: string; readonly problem: string | null}>;
+	/** The hooks without a result so far. */
+	readonly pending: Set<Hooks['all'][number]>;
 }
 
 /** Relates the runs of hooks to transactions. */
@@ -87,6 +89,11 @@ export class CommitResults {
 		}
 	}
 
+	/** Runs hooks on demand, once for each ID. */
+	addRun(id: string, hooks: Hooks['all'], isForced: boolean, nowMs: number): void {
+		if (!this.#results.has(id)) this.#collect(id, hooks, async hook => hook.requestRun(isForced, nowMs));
+	}
+
 	/** Returns the results so far; undefined if no scan has seen the transaction or query. */
 	get(id: string): CommitHookResults | undefined {
 		return this.#results.get(id);
@@ -97,9 +104,10 @@ export class CommitResults {
 		hooks: Hooks['all'],
 		observe: (hook: Hooks['all'][number]) => Promise<{readonly problem: string | undefined} | undefined>,
 	): void {
-		const outcome: CommitHookResults = {isComplete: false, results: []};
+		const outcome: CommitHookResults = {isComplete: false, results: [], pending: new Set(hooks)};
 		const runs = hooks.map(async hook => {
 			const result = await observe(hook);
+			outcome.pending.delete(hook);
 			if (result !== undefined) outcome.results.push({hook: hook.name, problem: result.problem ?? null});
 		});
 		void Promise.all(runs).then(() => (outcome.isComplete = true));

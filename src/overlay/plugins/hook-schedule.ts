@@ -21,6 +21,14 @@ export const diffStamps = (before: FileStamps, now: FileStamps): readonly BytePa
 export const filterStamps = (stamps: FileStamps, matches: (text: string) => boolean): FileStamps =>
 	new Map([...stamps].filter(([path]) => matches(decodePath(path))));
 
+/** Reduces a stamp that ends with a digest to the file's mode, owner, group and digest; see `makeChangeStamp`. */
+const withoutTimes = (stamp: string): string =>
+	stamp.endsWith('=') ? stamp.split(' ').slice(-4).join(' ') : stamp;
+
+const hasSameContent = (before: FileStamps, now: FileStamps): boolean =>
+	before.size === now.size &&
+	[...now].every(([path, stamp]) => withoutTimes(stamp) === withoutTimes(before.get(path) ?? ''));
+
 /** After this many consecutive failures, a hook runs again only after a change. */
 export const MAX_HOOK_ATTEMPTS = 4;
 const BACKOFF_MS = [1000, 4000, 16_000].map(scalePolicyDelay);
@@ -36,6 +44,8 @@ export const hookBackoffMs = (failures: number): number =>
 /** The state machine of one hook. All times are milliseconds on a monotonic clock. */
 export class HookSchedule {
 	delayMs: number;
+	/** Whether to skip the run if the files again have the content, modes and owners of the last successful run. */
+	skipsSameContent = false;
 	/** Stamps at the last successful run. */
 	#lastSuccess: FileStamps;
 	/** Stamps at the start of the last run, until that run succeeds. */
@@ -44,6 +54,10 @@ export class HookSchedule {
 	#lastScan: FileStamps;
 	#changed = false;
 	#running = false;
+	/** Whether the files have stayed the same during the last run. If not, the run may have read other content. */
+	#lastRun: 'unchecked' | 'undisturbed' | 'disturbed' = 'undisturbed';
+	/** A run on demand is `started` until it succeeds. */
+	#request: 'none' | 'pending' | 'started' = 'none';
 	#failures = 0;
 	/** When the delay after the first change ends. */
 	#changedDueMs = Number.POSITIVE_INFINITY;
@@ -70,6 +84,11 @@ export class HookSchedule {
 		return this.#changed;
 	}
 
+	/** Whether a scan is needed to check that the files have not changed during the last run. */
+	get needsCheck(): boolean {
+		return this.skipsSameContent && !this.#running && this.#lastRun === 'unchecked';
+	}
+
 	get isFailing(): boolean {
 		return this.#failures >= MAX_HOOK_ATTEMPTS;
 	}
@@ -90,10 +109,24 @@ export class HookSchedule {
 	/** Records the result of a scan. */
 	recordScan(stamps: FileStamps, nowMs: number): void {
 		this.#lastScan = stamps;
-		const changed = diffStamps(this.#lastAttempt ?? this.#lastSuccess, stamps).length > 0;
+		let changed = diffStamps(this.#lastAttempt ?? this.#lastSuccess, stamps).length > 0;
+		if (this.#lastRun === 'unchecked' && (changed || !this.#running))
+			this.#lastRun = changed ? 'disturbed' : 'undisturbed';
+		const maySkip =
+			this.skipsSameContent && this.#lastAttempt === undefined && this.#lastRun === 'undisturbed';
+		if (changed && maySkip && hasSameContent(this.#lastSuccess, stamps))
+			[this.#lastSuccess, changed] = [stamps, false];
+		changed ||= this.#request === 'pending';
 		if (changed !== this.#changed)
 			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#changed = changed;
+	}
+
+	/** Makes a run for all files due at once, or after the current run. */
+	requestRun(nowMs: number): void {
+		this.#request = 'pending';
+		this.#changed = true;
+		this.#changedDueMs = nowMs;
 	}
 
 	/**
@@ -119,7 +152,12 @@ export class HookSchedule {
 		// Include files that a failed run saw as changed and that have since been reverted.
 		if (this.#lastAttempt !== undefined)
 			for (const path of diffStamps(this.#lastAttempt, stamps)) paths.add(path);
+		if (this.#request !== 'none') {
+			for (const path of stamps.keys()) paths.add(path);
+			this.#request = 'started';
+		}
 		this.#lastAttempt = stamps;
+		this.#lastRun = 'unchecked';
 		this.#running = true;
 		this.#changed = false;
 		this.#changedDueMs = Number.POSITIVE_INFINITY;
@@ -133,6 +171,7 @@ export class HookSchedule {
 		if (succeeded) {
 			this.#lastSuccess = this.#lastAttempt ?? this.#lastSuccess;
 			this.#lastAttempt = undefined;
+			if (this.#request === 'started') this.#request = 'none';
 			this.#failures = 0;
 			this.#retryDueMs = Number.POSITIVE_INFINITY;
 			return;

@@ -6,6 +6,7 @@ import {readFileSync} from 'node:fs';
 import {mkdir, open, rename, rm, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
+import {type NodeUuid} from '../../membership/ids.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
 import {compileGlobs, mayMatchWithin} from '../../system/util/globs.ts';
 import {realClock} from '../../system/util/wait.ts';
@@ -28,6 +29,7 @@ import {
 	type HookState,
 	type FileStamps,
 } from './hook-schedule.ts';
+import {HookTurn, type TurnPeers} from './hook-turn.ts';
 import {sanitizeOutput} from './runners.ts';
 import {verifyBeforeStart} from './trusted-path.ts';
 
@@ -36,6 +38,8 @@ interface HookSettings {
 	/** Time from the first change to the run. */
 	readonly delayMs: number;
 	readonly limitMs: number;
+	/** On how many nodes the hook may run at once. Absent if the nodes do not coordinate. */
+	readonly parallel?: number;
 }
 
 interface SettingBounds {
@@ -61,7 +65,7 @@ const parseSeconds = (
 };
 
 /**
- * Parses the `hekafs-paths`, `hekafs-delay` and `hekafs-limit` lines of a hook. Returns a `problem` if one is invalid.
+ * Parses the `hekafs-` lines of a hook. Returns a `problem` if one is invalid.
  */
 export const parseHookSettings = (file: PluginFile): HookSettings | {readonly problem: string} => {
 	const patterns = parseCommandPatterns(file);
@@ -71,7 +75,12 @@ export const parseHookSettings = (file: PluginFile): HookSettings | {readonly pr
 	if (typeof delay === 'string') return {problem: delay};
 	const limit = parseSeconds(file.settings.get(LIMIT.key), LIMIT);
 	if (typeof limit === 'string') return {problem: limit};
-	return {patterns, delayMs: delay * 1000, limitMs: limit * 1000};
+	const settings = {patterns, delayMs: delay * 1000, limitMs: limit * 1000};
+	const parallel = file.settings.get('parallel');
+	if (parallel === undefined) return settings;
+	return /^[1-9]\d*$/.test(parallel)
+		? {...settings, parallel: Number(parallel)}
+		: {problem: `hekafs-parallel: '${parallel}' is not a positive number of nodes`};
 };
 
 const isString = (value: unknown): value is string => typeof value === 'string';
@@ -102,13 +111,28 @@ export class HookStateStore {
 		}
 	}
 
-	/** Replaces a hook's stamps atomically. If this rejects, the old stamps remain. */
-	async write(name: string, stamps: FileStamps): Promise<void> {
+	/** Whether a hook's last write has marked a run as unfinished. */
+	isUnfinished(name: string): boolean {
+		try {
+			return (
+				(JSON.parse(readFileSync(this.#stateFile(name), 'utf8')) as {unfinished?: unknown}).unfinished ===
+				true
+			);
+		} catch {
+			return false;
+		}
+	}
+
+	/**
+	 * Replaces a hook's stamps atomically. If this rejects, the old stamps remain.
+	 * @param unfinished Marks that a run of a rollout has started and not succeeded.
+	 */
+	async write(name: string, stamps: FileStamps, unfinished?: true): Promise<void> {
 		await mkdir(this.#directory, {recursive: true, mode: 0o700});
 		const temporary = `${this.#stateFile(name)}.new`;
 		const handle = await open(temporary, 'w', 0o600);
 		try {
-			await handle.writeFile(JSON.stringify({format: 1, files: Object.fromEntries(stamps)}));
+			await handle.writeFile(JSON.stringify({format: 1, files: Object.fromEntries(stamps), unfinished}));
 			await handle.sync();
 		} finally {
 			await handle.close();
@@ -187,6 +211,8 @@ interface HookOptions {
 	/** Called when the hook report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
+	/** Without it, `hekafs-parallel` has no effect. */
+	readonly peers?: TurnPeers;
 }
 
 /** A hook's entry in the status report. */
@@ -200,6 +226,7 @@ interface HookStatus {
 	/** The last finished run. */
 	readonly last: {readonly at: string; readonly exitCode: number | null; readonly tookMs: number} | null;
 	readonly lastError: {readonly at: string; readonly message: string} | null;
+	readonly stoppedBy: readonly NodeUuid[] | undefined;
 }
 
 /** Runs one hook according to its schedule and records the results. */
@@ -217,7 +244,12 @@ class Hook {
 	/** Since when a run that is due has waited for replacements. */
 	#deferredSinceMs: number | undefined;
 	/** The callers that wait for the next run. */
-	readonly #observers: Array<(result: HookResult | undefined) => void> = [];
+	readonly #observers: Array<(result: Pick<HookResult, 'problem'> | undefined) => void> = [];
+	/** Exists while the hook has `hekafs-parallel`. */
+	#turn: HookTurn | undefined;
+	/** Whether the last run has failed, or a restart has interrupted a rollout's run. */
+	#hasFailed: boolean;
+	#isForced = false;
 	#stopped = false;
 	#succeeded = 0;
 	#failed = 0;
@@ -232,6 +264,14 @@ class Hook {
 		this.#options = options;
 		const lastSuccess = filterStamps(options.stateStore.read(file.name), this.#matches);
 		this.#schedule = new HookSchedule(settings.delayMs, lastSuccess);
+		this.#hasFailed = options.stateStore.isUnfinished(file.name);
+		// The unfinished run may have loaded files that have since been reverted.
+		if (this.#hasFailed) this.#schedule.requestRun(-Infinity);
+		this.#configureTurn();
+	}
+
+	get turn(): HookTurn | undefined {
+		return this.#turn;
 	}
 
 	get stamp(): string {
@@ -252,6 +292,7 @@ class Hook {
 			failed: this.#failed,
 			last: this.#last,
 			lastError: this.#lastError,
+			stoppedBy: this.#turn?.stoppedBy,
 		};
 	}
 
@@ -262,21 +303,39 @@ class Hook {
 		this.#matches = compileGlobs(settings.patterns);
 		this.#schedule.delayMs = settings.delayMs;
 		this.#schedule.reconfigure(stamps => filterStamps(stamps, this.#matches), nowMs);
+		this.#configureTurn();
 	}
 
 	/** @param stamps Stamps of the files that match any hook; this hook selects its own. */
 	recordScan(stamps: FileStamps, nowMs: number): void {
-		const before = this.#schedule.state;
+		const {state: before, lastScan} = this.#schedule;
 		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
+		if (this.#turn !== undefined && diffStamps(lastScan, this.#schedule.lastScan).length > 0)
+			this.#turn.forgetFailures();
 		if (this.#schedule.state !== before) this.#options.changed();
-		if (!this.#schedule.hasChanges) for (const resolve of this.#observers.splice(0)) resolve(undefined);
+		if (this.#schedule.hasChanges) return;
+		// After a rollback, a node that the rollout had not reached has succeeded on the present content.
+		const isCurrent = this.#turn !== undefined && this.#schedule.state === 'ready';
+		for (const resolve of this.#observers.splice(0)) resolve(isCurrent ? {problem: undefined} : undefined);
+	}
+
+	/**
+	 * Runs the hook for all its files, whether or not they have changed.
+	 * @param isForced Whether to ignore that the rollout is stopped.
+	 * @returns The result of that run; undefined if the hook is removed first.
+	 */
+	async requestRun(isForced: boolean, nowMs: number): Promise<Pick<HookResult, 'problem'> | undefined> {
+		this.#isForced ||= isForced;
+		this.#schedule.requestRun(nowMs);
+		this.#options.changed();
+		return new Promise(resolve => this.#observers.push(resolve));
 	}
 
 	/**
 	 * Call before `recordScan`.
 	 * @returns The result of the next run; undefined if the hook does not run for these paths.
 	 */
-	async observeNextRun(paths: readonly BytePath[]): Promise<HookResult | undefined> {
+	async observeNextRun(paths: readonly BytePath[]): Promise<Pick<HookResult, 'problem'> | undefined> {
 		if (!paths.some(path => this.#matches(decodePath(path)))) return undefined;
 		return new Promise(resolve => this.#observers.push(resolve));
 	}
@@ -294,21 +353,26 @@ class Hook {
 			return [...lastScan.keys()].some(isSelected) ? {problem: undefined} : undefined;
 		if (!hasChanges) return this.#lastResult;
 		return (
-			(await new Promise<HookResult | undefined>(resolve => this.#observers.push(resolve))) ??
-			this.#lastResult
+			(await new Promise<Pick<HookResult, 'problem'> | undefined>(resolve =>
+				this.#observers.push(resolve),
+			)) ?? this.#lastResult
 		);
 	}
 
+	/** Whether the hook needs a scan. */
 	isDue(nowMs: number): boolean {
-		return this.#schedule.isDue(nowMs);
+		return this.#schedule.needsCheck || (this.#schedule.isDue(nowMs) && this.#turn?.isWaiting !== true);
 	}
 
 	/** Starts a run if one is due and none of the hook's files is being replaced. Call it right after `recordScan`. */
 	startIfDue(replaced: readonly BytePath[], nowMs: number): void {
-		if (this.isDue(nowMs) && replaced.some(path => this.#matches(decodePath(path)))) {
+		const isDue = this.#schedule.isDue(nowMs);
+		if (isDue && replaced.some(path => this.#matches(decodePath(path)))) {
 			this.#deferredSinceMs ??= nowMs;
 			if (nowMs - this.#deferredSinceMs < REPLACEMENT_WAIT_MS) return;
 		}
+		if (isDue && this.#turn?.take() === false) return;
+		if (!isDue && this.#schedule.state !== 'running') this.#turn?.release();
 		this.#deferredSinceMs = undefined;
 		const paths = this.#schedule.beginRun(nowMs);
 		if (paths !== undefined) void this.#execute(paths);
@@ -318,6 +382,7 @@ class Hook {
 	stop(): void {
 		this.#stopped = true;
 		this.#run?.kill();
+		this.#turn?.stop();
 	}
 
 	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
@@ -339,7 +404,25 @@ class Hook {
 			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
 
+	#configureTurn(): void {
+		const {peers, changed} = this.#options;
+		this.#schedule.skipsSameContent = this.#settings.parallel !== undefined;
+		if (this.#settings.parallel === undefined || peers === undefined) {
+			this.#turn?.stop();
+			this.#turn = undefined;
+			return;
+		}
+		const getHook = () => ({
+			parallel: this.#settings.parallel ?? Infinity,
+			limitMs: this.#settings.limitMs,
+			hasFailed: this.#hasFailed,
+			isForced: this.#isForced,
+		});
+		this.#turn ??= new HookTurn(this.name, peers, getHook, changed);
+	}
+
 	async #execute(paths: readonly BytePath[]): Promise<void> {
+		this.#isForced = false;
 		const at = new Date().toISOString();
 		const {changed, log} = this.#options;
 		changed();
@@ -351,7 +434,9 @@ class Hook {
 		this.#recordResult(paths.length, at, result);
 		const succeeded = result.problem === undefined;
 		this.#schedule.endRun(succeeded, realClock.now());
-		if (succeeded) this.#save();
+		this.#hasFailed = !succeeded;
+		this.#turn?.release();
+		if (succeeded) void this.#save();
 		else if (this.#schedule.isFailing)
 			log(`hook ${this.name} will not be retried until the hook or one of its files changes`);
 		changed();
@@ -360,6 +445,7 @@ class Hook {
 	async #verifyAndRun(paths: readonly BytePath[]): Promise<HookResult> {
 		const {limitMs} = this.#settings;
 		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
+		if (this.#turn !== undefined) await this.#save(true);
 		const trusted = await verifyBeforeStart(this.#file.file, limitMs);
 		if ('problem' in trusted) return notStarted(trusted.problem);
 		if (this.#stopped) return notStarted('the hook was stopped');
@@ -370,11 +456,11 @@ class Hook {
 	}
 
 	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
-	#save(): void {
+	async #save(unfinished?: true): Promise<void> {
 		const {stateStore, log} = this.#options;
-		this.#saveLock(async () => stateStore.write(this.name, this.#schedule.lastSuccess)).catch(
-			(error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`),
-		);
+		await this.#saveLock(async () =>
+			stateStore.write(this.name, this.#schedule.lastSuccess, unfinished),
+		).catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`));
 	}
 
 	#recordResult(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {

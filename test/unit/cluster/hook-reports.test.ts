@@ -1,7 +1,9 @@
 /** Gathering the results of hooks from peers of this and the previous version. */
 import test from 'ava';
+import {type PeerReply} from '../../../src/cluster/api/peer-endpoints.ts';
 import {createHookReporter, type HookReport} from '../../../src/cluster/hook-reports.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
+import {FakeClock} from '../../support/fake-clock.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, startNode} from '../../support/http-node.ts';
 
 const path = assumeBytePath('p');
@@ -15,6 +17,7 @@ const query = async (port: number): Promise<readonly HookReport[]> => {
 		await createPeerClient(port),
 		{
 			getHookResults: () => ({isComplete: true, results: [], warning: undefined}),
+			getHookTurn: () => null,
 		},
 	).awaitHooks(
 		{path, timeoutMs: 10_000, failsFast: false},
@@ -30,6 +33,7 @@ const query = async (port: number): Promise<readonly HookReport[]> => {
 test('a peer reports on the present content of a path', async t => {
 	await using peer = await startNode({
 		deployments: createHookReporter(NODE_A, () => [], await createPeerClient(0), {
+			getHookTurn: () => null,
 			getHookResults: request => ({
 				isComplete: true,
 				results: [{hook: 'h', problem: `${request.isQuery} ${request.path}`}],
@@ -47,4 +51,60 @@ test('a peer with version 0.4.0 gives unknown instead of a timeout', async t => 
 			response.writeHead(404).end(JSON.stringify({code: 'HEKAFS_USAGE', message: `path not found: ${url}`}));
 	});
 	t.like(await query(port), [{hook: null, result: 'unknown'}]);
+});
+
+type Reply = PeerReply<'/v1/peer/hook-results'>;
+const TIMEOUT_MS = 10_000;
+const finish = (problem: string | null): Reply => ({isComplete: true, results: [{hook: 'h', problem}]});
+const queue = (...stoppedBy: Array<typeof NODE_A>): Reply => ({
+	isComplete: false,
+	results: [],
+	pending: [{hook: 'h', isQueued: true, stoppedBy}],
+});
+
+/** Waits for NODE_A and NODE_B, whose replies depend on the elapsed time. Returns the results in order. */
+const waitForRollout = async (
+	replyA: (ms: number) => Reply,
+	replyB: (ms: number) => Reply,
+	node?: typeof NODE_B,
+): Promise<string[]> => {
+	const clock = new FakeClock();
+	const startMs = clock.now();
+	const results: string[] = [];
+	const waiting = createHookReporter(
+		NODE_B,
+		() => [{uuid: NODE_A, addresses: [], connected: true, answers: true}],
+		{sendOnce: async () => Promise.resolve(replyA(clock.now() - startMs) as never)},
+		{getHookResults: () => replyB(clock.now() - startMs), getHookTurn: () => null},
+		clock,
+	).awaitHooks(
+		{id: '1', timeoutMs: TIMEOUT_MS, failsFast: false, node},
+		{
+			line: text => results.push((JSON.parse(text) as HookReport).result),
+			progress: () => undefined,
+			signal: new AbortController().signal,
+		},
+	);
+	await clock.settled(waiting, 3 * TIMEOUT_MS);
+	return results;
+};
+
+test('reports a stopped rollout without waiting for the timeout', async t => {
+	const isStopped = (): Reply => queue(NODE_A);
+	t.deepEqual(await waitForRollout(() => finish('exit code 1'), isStopped), ['failed', 'stopped']);
+	t.deepEqual(await waitForRollout(() => queue(), isStopped, NODE_B), ['stopped']);
+});
+
+test('an earlier failure does not fail the wait for its correction', async t => {
+	const results = await waitForRollout(
+		ms => (ms < 1000 ? queue() : finish(null)),
+		ms => (ms < 2000 ? queue(NODE_A) : finish(null)),
+	);
+	t.deepEqual(results, ['ok', 'ok']);
+});
+
+test('the timeout applies to each step of a rollout', async t => {
+	const finishAt = (share: number) => (ms: number) => (ms < share * TIMEOUT_MS ? queue() : finish(null));
+	t.deepEqual(await waitForRollout(finishAt(0.8), finishAt(1.6)), ['ok', 'ok']);
+	t.deepEqual(await waitForRollout(finishAt(0.8), finishAt(2)), ['ok', 'timeout']);
 });

@@ -99,6 +99,8 @@ const start = async (t: ExecutionContext) => {
 		deployments: {
 			getHookResults: () => ({isComplete: true, results: []}),
 			getHookState: () => ({isComplete: true, results: []}),
+			runHook: () => ({isComplete: true, results: []}),
+			getHookTurn: () => ({state: null}),
 			async awaitHooks({id}, {line, signal}) {
 				const result = stub.getResult(id);
 				if (result === undefined) await new Promise(resolve => signal.addEventListener('abort', resolve));
@@ -137,6 +139,16 @@ test('--wait fails until the hooks have succeeded on the present content, withou
 	sh('echo new >src/README');
 	t.regex(await hfs(`${APPLY} --rollback-on-failure`, 1), /h: failed\n.*stays in place/);
 	t.is(commits.length, 1);
+});
+
+test('run-hook fails unless the hook has succeeded', async t => {
+	const {hfs, stub} = await start(t);
+	t.is(await hfs('run-hook h', 0), 'alpha: h: ok\n');
+	t.regex(await hfs('run-hook h alpha --all', 2), /either a node or --all/);
+	for (const result of ['stopped', 'none', 'down'] as const) {
+		stub.getResult = () => result;
+		t.notRegex(await hfs('run-hook h --all', 1), /when it returns/);
+	}
 });
 
 for (const signal of ['SIGINT', 'SIGTERM'] as const)

@@ -29,6 +29,55 @@ const A1 = files({a: '1'});
 const A2 = files({a: '2'});
 const A2B = files({a: '2', b: '1'});
 
+const GOOD = files({a: '1 10 644 0 0 good='});
+const BAD = files({a: '2 20 644 0 0 bad='});
+const REVERTED = files({a: '3 30 644 0 0 good='});
+
+/** Returns the schedule of a hook with `hekafs-parallel` that has begun a run for GOOD. */
+const beginRollout = (): HookSchedule => {
+	const schedule = Object.assign(new HookSchedule(0, new Map()), {skipsSameContent: true});
+	schedule.recordScan(GOOD, 0);
+	schedule.beginRun(0);
+	return schedule;
+};
+
+test('a rollout skips files that have returned to the content, mode and owner of the last run', t => {
+	const schedule = beginRollout();
+	schedule.endRun(true, 0);
+	t.true(schedule.needsCheck);
+	for (const stamps of [GOOD, BAD, REVERTED]) schedule.recordScan(stamps, 0);
+	t.like(schedule, {state: 'ready', needsCheck: false});
+	schedule.recordScan(files({a: '3 40 600 0 0 good='}), 0);
+	t.deepEqual(schedule.beginRun(0), ['a']);
+});
+
+test('a rollout runs for reverted files if a run may have read other content', t => {
+	const [during, unchecked, failed] = [beginRollout(), beginRollout(), beginRollout()];
+	during.recordScan(BAD, 0);
+	for (const schedule of [during, unchecked, failed]) schedule.endRun(true, 0);
+	unchecked.recordScan(BAD, 0);
+	for (const stamps of [GOOD, BAD]) failed.recordScan(stamps, 0);
+	failed.beginRun(0);
+	failed.endRun(false, 0);
+	failed.recordScan(BAD, 0);
+	for (const schedule of [during, unchecked, failed]) {
+		schedule.recordScan(REVERTED, 0);
+		t.deepEqual(schedule.beginRun(0), ['a']);
+	}
+});
+
+test('a run on demand and its retries get all files, without the delay', t => {
+	const schedule = new HookSchedule(1000, A2B);
+	schedule.requestRun(0);
+	schedule.recordScan(A2B, 0);
+	t.deepEqual(schedule.beginRun(0), ['a', 'b']);
+	schedule.endRun(false, 0);
+	t.deepEqual(schedule.beginRun(1e6), ['a', 'b']);
+	schedule.endRun(true, 1e6);
+	schedule.recordScan(files({a: '3', b: '1'}), 1e6);
+	t.deepEqual(schedule.beginRun(2e6), ['a']);
+});
+
 test('runs only if files differ from the last successful run', t => {
 	const schedule = new HookSchedule(1000, A1);
 	schedule.recordScan(A1, 0);

@@ -13,7 +13,10 @@ import {
 import {CommitResults} from '../../../../src/overlay/plugins/commit-results.ts';
 import {HookStateStore, Hooks, parseHookSettings} from '../../../../src/overlay/plugins/hooks.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
+import {NODE_A} from '../../../support/http-node.ts';
 import {pathMap} from '../../../support/path-map.ts';
 
 const file = (head: string): PluginFile => ({
@@ -45,6 +48,12 @@ test('parses paths, delay and limit from the header and checks their bounds', t 
 		t.regex(
 			parseProblem(`# hekafs-paths: a\n# hekafs-delay: ${value}`),
 			/hekafs-delay: '.*' is not a number of seconds/,
+		);
+	t.like(parseHookSettings(file('# hekafs-paths: a\n# hekafs-parallel: 2')), {parallel: 2});
+	for (const value of ['0', '1.5', ''])
+		t.regex(
+			parseProblem(`# hekafs-paths: a\n# hekafs-parallel: ${value}`),
+			/is not a positive number of nodes/,
 		);
 	t.regex(parseProblem('# hekafs-paths: a\n# hekafs-limit: 0'), /hekafs-limit: '0' is not a number/);
 });
@@ -182,6 +191,42 @@ test('a query reports whether a hook has succeeded on the present content of a p
 		query(path, path);
 		t.deepEqual(await listSuccesses(path), expected, path);
 	}
+});
+
+test('after a restart, an unfinished run stops the rollout and is repeated', async t => {
+	const {outer, inner, writeHook} = createFolder(t);
+	const clock = new FakeClock();
+	const tasks = new TaskRunner(clock, () => undefined);
+	const start = async (): Promise<Hooks> => {
+		const hooks = new Hooks({
+			directory: inner,
+			stateStore: new HookStateStore(join(outer, 'memory')),
+			root: '/',
+			changed: () => undefined,
+			log: () => undefined,
+			peers: {
+				self: NODE_A,
+				tasks,
+				list: () => [],
+				canRun: () => true,
+				ask: async () => Promise.resolve(null),
+			},
+		});
+		await hooks.reload(0);
+		return hooks;
+	};
+	writeHook('plain', '# hekafs-paths: other');
+	writeHook('a', '# hekafs-paths: f\n# hekafs-parallel: 1');
+	const first = await start();
+	t.is(tasks.tasks.size, 1, 'a hook without the setting has no task');
+	const result = first.all[0]!.requestRun(false, 0);
+	first.recordScan(new Map(), 0);
+	t.false(first.isDue(0), 'a hook that waits for its turn causes no scans');
+	await clock.advance(0);
+	first.recordScan(new Map(), 0);
+	first.stop();
+	t.like(await result, {problem: 'the hook was stopped'});
+	t.like((await start()).all[0]!.status, {state: 'waiting', stoppedBy: [NODE_A]});
 });
 
 test('persists hook state, and treats a missing or corrupt file as empty', async t => {
