@@ -1,5 +1,6 @@
 /** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
-import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {type ExecutionContext} from 'ava';
+import {type Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -128,45 +129,140 @@ nativeTest(
 	},
 );
 
-/** Starts a new HAProxy, which takes over from the previous one. HAProxy refuses a key that is not the certificate's. */
+/** Installs a hook on all nodes until the end of the test. */
+const installHook = async (
+	t: ExecutionContext,
+	cluster: Cluster,
+	name: string,
+	text: string,
+): Promise<void> => {
+	const file = `/etc/hekafs.d/hooks.d/${name}`;
+	for (const host of cluster.lab.hosts) {
+		await host.shell('printf %s "$1" >/run/hook; install -D /run/hook "$2"', [text, file]);
+		t.teardown(async () => {
+			await host.run(['rm', file]);
+		});
+	}
+	for (const host of cluster.lab.hosts)
+		await cluster.daemon(host).waitForOutput(new RegExp(`hook ${name} loaded`));
+};
+
+/** Returns the results that `--wait` has printed, sorted and without the nodes and messages. */
+const listResults = (output: string): string[] =>
+	[...output.matchAll(/^h\d: \w+: (ok|failed|not run)/gm)].map(([, result]) => result!).sort();
+const ALL_OK = ['ok', 'ok', 'ok'];
+
+/** Logs its node and release, and fails for a bad release or if it runs on another node too. */
+const ROLLING_HOOK = `#!/bin/sh -e
+# hekafs-paths: rolling/release
+# hekafs-delay: 0
+# hekafs-parallel: 1
+cd ${ROOT}/rolling-runs; mkdir running
+release=$(cat ../rolling/release); echo $(hostname) $release >>log
+rmdir running; [ $release != bad ]
+`;
+
+nativeTest(NEEDS, 'a hook runs on one node at a time, stops at a failure, and runs on demand', async t => {
+	const cluster = await threeServers(t);
+	const h1 = cluster.host(1);
+	await h1.shell(`mkdir ${ROOT}/rolling-runs /srv/rolling`);
+	await installHook(t, cluster, 'rolling', ROLLING_HOOK);
+	/** Returns the results of a command, and the distinct runs since the last call. */
+	const run = async (...args: string[]) => {
+		const {exitCode, stdout} = await h1.hfs(args);
+		const log = await h1.shell(`cd ${ROOT}/rolling-runs; touch log; mv log old; sort -u old`);
+		return {exitCode, results: listResults(stdout), runs: log.split('\n').slice(0, -1)};
+	};
+	const deploy = async (release: string, option = '--wait') => {
+		await h1.writeFile('/srv/rolling/release', release);
+		return run('apply', '/srv/rolling', 'rolling', '--yes', option);
+	};
+	const onAllNodes = (release: string) => ({
+		exitCode: 0,
+		results: ALL_OK,
+		runs: ['h1', 'h2', 'h3'].map(name => `${name} ${release}`),
+	});
+	t.deepEqual(await deploy('1'), onAllNodes('1'));
+
+	const reverted = await deploy('bad', '--rollback-on-failure');
+	const [first] = reverted.runs[0]!.split(' ');
+	t.like(reverted, {exitCode: 1});
+	t.deepEqual(reverted.runs, [`${first} 1`, `${first} bad`]);
+	t.deepEqual(
+		reverted.results.filter(result => result !== 'not run'),
+		['failed', ...ALL_OK],
+	);
+
+	await h1.shell(
+		`echo bad >/run/release; cp /run/release ${ROOT}/rolling/new; mv ${ROOT}/rolling/new ${ROOT}/rolling/release`,
+	);
+	for (const host of cluster.lab.hosts)
+		await waitFor(async () => /rolling is stopped[^]*run-hook/.test((await host.hfs(['status'])).stdout), {
+			what: `${host.name} shows the stopped rollout`,
+		});
+	const stopped = await run('run-hook', 'rolling', '--all');
+	t.like(stopped, {exitCode: 1, results: ['failed', 'not run', 'not run']});
+	t.is(stopped.runs.length, 1);
+
+	const corrected = await deploy('2');
+	// The failed node may have retried the bad release meanwhile.
+	t.deepEqual({...corrected, runs: corrected.runs.filter(each => each !== stopped.runs[0])}, onAllNodes('2'));
+	t.deepEqual(await run('run-hook', 'rolling', 'h2'), {exitCode: 0, results: ['ok'], runs: ['h2 2']});
+});
+
+/** Restarts HAProxy, which refuses a key that is not the certificate's. */
 const HAPROXY_HOOK = `#!/bin/sh
 # hekafs-paths: proxy/*
 # hekafs-delay: 0
+# hekafs-parallel: 1
 echo >>/run/hook-runs
-echo >/run/reload
-exit "$(cat /run/reloaded)"
+echo >/run/restart
+exit "$(cat /run/restarted)"
 `;
-/** Stands for the service manager, since a hook's processes end with the hook. */
-const SERVICE = `mkfifo /run/reload /run/reloaded; echo ready
+/**
+ * Stands for the service manager, since a hook's processes end with the hook. The service takes a second to start, and
+ * stays down with a bad release.
+ */
+const SERVICE = `mkfifo /run/restart /run/restarted; echo ready
 for i in $(seq 100); do
-	cat /run/reload; haproxy -D -f ${ROOT}/proxy/haproxy.cfg -p /run/haproxy.pid -st $(cat /run/haproxy.pid); echo $? >/run/reloaded
+	cat /run/restart; kill $(cat /run/haproxy.pid); rm -f /run/haproxy.pid; sleep 1
+	haproxy -D -f ${ROOT}/proxy/haproxy.cfg -p /run/haproxy.pid; echo $? >/run/restarted
 done`;
-const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n timeout client 5s\n bind 127.0.0.1:8443 ssl crt ${ROOT}/proxy/site.crt\n`;
-const ROTATIONS = bySize({small: 1, full: 20});
+const HAPROXY_CONFIG = `global\n maxconn 10\nfrontend site\n mode http\n timeout client 5s\n bind :8443 ssl crt ${ROOT}/proxy/site.crt\n http-request return status 200\n`;
+/** Tries the nodes in turn for each request, and prints the one that has responded. */
+const CLIENT = `import http.client, ssl, time
+context = ssl._create_unverified_context()
+def request(node):
+    try:
+        connection = http.client.HTTPSConnection(node, 8443, context=context)
+        connection.request('GET', '/')
+        return connection.getresponse().status == 200
+    except (OSError, http.client.HTTPException):
+        return False
+for _ in range(20000):
+    print(next(filter(request, ['h1', 'h2', 'h3']), 'failed'), flush=True)
+    time.sleep(0.05)`;
+const RELEASES = bySize({small: 5, full: 20});
 
 soakTest(
 	[...NEEDS, 'haproxy'],
-	'rotates a certificate with its key under HAProxy, and rolls back a failed reload',
+	'no request to HAProxy fails during five releases with new certificates and a bad one',
 	async t => {
 		const cluster = await threeServers(t);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		for (const host of [h2, h3]) {
+		const {hosts} = cluster.lab;
+		const h1 = cluster.host(1);
+		for (const host of hosts) {
 			const service = await host.spawn(['sh', '-c', SERVICE]);
 			t.teardown(async () => {
 				await service[Symbol.asyncDispose]();
-				await host.shell('rm /etc/hekafs.d/hooks.d/haproxy; kill $(cat /run/haproxy.pid)');
+				await host.shell('kill $(cat /run/haproxy.pid); true');
 			});
 			await service.waitForOutput(/ready/);
-			await host.shell('printf %s "$1" >/run/hook; install -D /run/hook /etc/hekafs.d/hooks.d/haproxy', [
-				HAPROXY_HOOK,
-			]);
-			await cluster.daemon(host).waitForOutput(/hook haproxy loaded/);
 		}
-		await using _status = await h2.spawn([
-			'sh',
-			'-c',
-			`for i in $(seq 300); do date >${ROOT}/nodes/status; sleep 1; done`,
-		]);
+		await installHook(t, cluster, 'haproxy', HAPROXY_HOOK);
+		await using _status = await cluster
+			.host(2)
+			.spawn(['sh', '-c', `for i in $(seq 300); do date >${ROOT}/nodes/status; sleep 1; done`]);
 		const deploy = async (number: number, config: string) => {
 			await h1.shell(
 				`mkdir -p /srv/proxy; cd /srv/proxy; printf %s "$1" >haproxy.cfg
@@ -175,40 +271,37 @@ soakTest(
 			);
 			return h1.hfs(['apply', '/srv/proxy', 'proxy', '--yes', '--rollback-on-failure']);
 		};
-		const waitForCertificate = async (number: number): Promise<void> => {
-			for (const host of [h2, h3])
-				await waitFor(
-					async () =>
-						(await host.shell('openssl s_client -connect 127.0.0.1:8443 </dev/null; true')).includes(
-							`release${number}\n`,
-						),
-					{what: `${host.name} serves release ${number}`},
+		const checkCertificates = async (number: number): Promise<void> => {
+			for (const host of hosts)
+				t.regex(
+					await host.shell('openssl s_client -connect 127.0.0.1:8443 </dev/null; true'),
+					new RegExp(`release${number}\n`),
 				);
 		};
-		for (let number = 0; number <= ROTATIONS; number++) {
+		const deployGoodRelease = async (number: number): Promise<void> => {
 			const {exitCode, stdout, stderr} = await deploy(number, HAPROXY_CONFIG);
 			t.is(exitCode, 0, stdout + stderr);
-			t.deepEqual(stdout.match(/^h\d: .*/gm)?.sort(), [
-				'h1: no hook matches',
-				'h2: haproxy: ok',
-				'h3: haproxy: ok',
-			]);
+			t.deepEqual(listResults(stdout), ALL_OK);
 			t.notRegex(stdout, /PRIVATE KEY/);
-			await waitForCertificate(number);
-		}
-		const repeated = await runHfsConfig(h1, 'apply', '/srv/proxy', 'proxy', '--wait');
-		t.deepEqual(repeated.match(/^h\d: .*/gm)?.sort(), [
-			'h1: no hook matches',
-			'h2: haproxy: ok',
-			'h3: haproxy: ok',
-		]);
-		for (const host of [h2, h3]) t.is((await host.readFile('/run/hook-runs')).length, ROTATIONS + 1);
+			await checkCertificates(number);
+		};
+		const countRuns = async (): Promise<number[]> =>
+			Promise.all(hosts.map(async host => (await host.readFile('/run/hook-runs')).length));
+		await deployGoodRelease(0);
+		await using client = await h1.spawn(['python3', '-c', CLIENT]);
+		await client.waitForOutput(/\n/);
+		for (let number = 1; number <= RELEASES; number++) await deployGoodRelease(number);
+		t.deepEqual(listResults(await runHfsConfig(h1, 'apply', '/srv/proxy', 'proxy', '--wait')), ALL_OK);
+		t.deepEqual(new Set(await countRuns()), new Set([RELEASES + 1]));
 
 		const {exitCode, stdout, stderr} = await deploy(99, `${HAPROXY_CONFIG} default_backend missing\n`);
 		t.is(exitCode, 1);
-		t.regex(stdout + stderr, /h\d: haproxy: failed[^]*Rolling back[^]*h2: haproxy: ok[^]*was rolled back/);
-		t.is(await h3.readFile(`${ROOT}/proxy/haproxy.cfg`), HAPROXY_CONFIG);
-		await waitForCertificate(ROTATIONS);
+		t.regex(stdout + stderr, /h\d: haproxy: failed[^]*Rolling back[^]*was rolled back\n/);
+		t.is(await cluster.host(3).readFile(`${ROOT}/proxy/haproxy.cfg`), HAPROXY_CONFIG);
+		await checkCertificates(RELEASES);
+		t.false(client.output().includes('failed'), 'no request has failed');
+		t.is((await countRuns()).filter(runs => runs > RELEASES + 1).length, 1, 'only one node has restarted');
+		t.regex(client.output(), /h2/, 'the client has failed over');
 	},
 );
 

@@ -41,7 +41,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/overlay/handover/': 'daemon/restart daemon/takeover-failure cluster/restart membership/upgrade',
 	'src/overlay/inotify/': 'overlay/watchers cluster/watcher',
 	'src/overlay/locks/': 'cluster/lock cluster/restart overlay/two-nodes overlay/generations overlay/leaks',
-	'src/overlay/plugins/': 'daemon/hooks daemon/validator daemon/apply cluster/hooks',
+	'src/overlay/plugins/': 'daemon/hooks daemon/validator daemon/apply cluster/apply cluster/hooks',
 	'src/overlay/stages/': `${READS} daemon/journal daemon/undo cluster/apply cluster/nearly-full cluster/no-quorum overlay/watchers`,
 	'src/overlay/validation/': 'daemon/validator daemon/moved daemon/restart cluster/hooks',
 	'src/repair/': 'repair/',
