@@ -1,5 +1,5 @@
 /**
- * Limits on how many nodes a hook with `hekafs-parallel` runs at once, and stops its rollout after a failure (ADR-0103).
+ * Limits on how many nodes a hook with `hekafs-parallel` runs at once, and stops its rollout after a failure (ADR-0102).
  *
  * Invariant: a node starts a run only if it has first marked itself active, and has then asked all nodes and found fewer
  * than N others active and none failed. Of any N + 1 nodes, the last to mark itself therefore finds the other N. A node
