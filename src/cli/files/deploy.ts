@@ -16,6 +16,7 @@ import {type Proposal, commitProposal} from './commit.ts';
 import {actionToJson} from './past-plan.ts';
 import {parseDuration} from './past-time.ts';
 import {prepareRollback} from './undo-plan.ts';
+import {requireAccepted} from './validate-proposal.ts';
 
 export interface DeployFlags {
 	readonly message?: string;
@@ -206,8 +207,9 @@ export const deploy = async (
 	if (planRollback === undefined || (!hasFailed(own) && rest.problem === undefined)) return deployment;
 	printText(context, 'Rolling back.\n');
 	try {
-		// The previous state was in use, so a validator must not prevent the return to it.
 		const undo = await planRollback();
+		// The previous state was in use, so a validator must not prevent the return to it. A mixture never was.
+		if (undo.left!.length > 0) await requireAccepted(context, report, undo);
 		const {note, conflicts} = await commitAndPrint(context, report, undo, 'undo', `rollback of ${id}`);
 		const left = [...undo.left!, ...conflicts];
 		printLeft(context, left);
@@ -218,7 +220,7 @@ export const deploy = async (
 			rollback: {...NO_DEPLOYMENT, id: note?.id ?? null, ...outcome, left: left.map(displayPath)},
 		};
 	} catch (error) {
-		return {...deployment, problem: describeCauses(error)};
+		return {...deployment, problem: `cannot roll back: ${describeCauses(error)}`};
 	}
 };
 

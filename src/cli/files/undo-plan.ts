@@ -9,6 +9,8 @@ import {addDigests} from '../../store/backup/restore.ts';
 import {type ScannedFile, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {compileExclusions} from '../../store/transaction/exclusions.ts';
+import {isUnmanaged} from '../../store/transaction/manifest.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {utimensat} from '../../system/posix/attributes.ts';
@@ -18,6 +20,7 @@ import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
 import {
 	type BytePath,
 	pathToBytes,
+	isWithin,
 	listAncestors,
 	toBytePath,
 	getParentPath,
@@ -71,28 +74,48 @@ const isSameIn = (
 	}
 };
 
+/** Whether a directory may admit users that another one does not. */
+const isWider = (one: ScannedFile | undefined, other: ScannedFile | undefined): boolean =>
+	one?.kind === 'directory' &&
+	other?.kind === 'directory' &&
+	((one.mode & ~other.mode & 0o077) !== 0 || one.uid !== other.uid || one.gid !== other.gid);
+
+/** Whether an entry is outside a deployment of `top`, so that its reversal neither removes it nor counts it as a conflict. */
+const isOutside = (top: BytePath, path: BytePath): boolean =>
+	!isWithin(path, top) ||
+	[path, ...listAncestors(path)].some(each => !isWithin(top, each) && isUnmanaged(each));
+
 /**
  * Omits from a reversal the conflicting paths, the directories that would not be empty, and the entries that would have
- * no directory.
+ * no directory. No entry ends up in a directory that is more open than the one that has protected it.
  * @param current Includes the entries of the directories to remove.
+ * @param isForeign Selects the entries that keep their directories without being a conflict.
  */
 const omitConflicts = (
 	all: readonly RestoreAction[],
-	current: TreeScan,
+	{current, past}: {readonly current: TreeScan; readonly past: TreeScan},
 	isConflict: (path: BytePath) => boolean,
+	isForeign: (path: BytePath) => boolean,
 ): {readonly changes: readonly RestoreAction[]; readonly left: readonly BytePath[]} => {
-	const left = new Set([...new Set(all.map(({path}) => path))].filter(isConflict));
+	const paths = new Set(all.map(({path}) => path));
+	const left = new Set([...paths].filter(isConflict));
+	for (const directory of [...left].flatMap(listAncestors))
+		if (paths.has(directory) && isWider(past.get(directory), current.get(directory))) left.add(directory);
 	const removed = new Set(
 		all.flatMap(({what, path}) => (what === 'remove' && !left.has(path) ? [path] : [])),
 	);
-	for (const path of current.keys())
-		if (!removed.has(path)) for (const each of listAncestors(path)) if (removed.has(each)) left.add(each);
+	const kept = new Set<BytePath>();
+	for (const path of [...current.keys()].filter(each => !removed.has(each)))
+		for (const directory of listAncestors(path).filter(each => removed.has(each)))
+			(isForeign(path) && !past.has(directory) ? kept : left).add(directory);
 	const directories = new Set([...current].flatMap(([path, {kind}]) => (kind === 'directory' ? [path] : [])));
+	const isExposing = (directory: BytePath): boolean =>
+		left.has(directory) && isWider(current.get(directory), past.get(directory));
 	// A plan creates a directory before its entries.
-	for (const {path, kind} of all.filter(({what}) => what === 'make' || what === 'replace'))
-		if (!directories.has(getParentPath(path))) left.add(path);
+	for (const {path, kind} of all.filter(({what}) => what !== 'remove'))
+		if (!directories.has(getParentPath(path)) || listAncestors(path).some(isExposing)) left.add(path);
 		else if (kind === 'directory' && !left.has(path)) directories.add(path);
-	return {changes: all.filter(({path}) => !left.has(path)), left: [...left].sort()};
+	return {changes: all.filter(({path}) => !left.has(path) && !kept.has(path)), left: [...left].sort()};
 };
 
 /** A hard link that a reversal omits must not be rewritten together with its former file. */
@@ -205,10 +228,12 @@ export const prepareRollback = (
 			{root: proposal.source, entries: await scanTree(proposal.source, {signal, includes})},
 			{root: source, entries: proposed},
 		];
+		const isExcluded = await compileExclusions(proposal.top, proposal.exclude);
 		const {changes, left} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
-			current,
+			{current, past: proposed},
 			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}], signal)),
+			path => isOutside(proposal.top, path) || isExcluded(path, current.get(path)!.kind === 'directory'),
 		);
 		return {
 			top: proposal.top,
@@ -244,17 +269,22 @@ export const planUndo = async (
 		const own = all.filter(change => logged.has(displayPath(change.path)));
 		const paths = new Set(own.map(change => change.path));
 		const parents = new Set([...paths].flatMap(listAncestors));
+		const isForeign = (path: BytePath): boolean => isOutside(toBytePath(Buffer.from(note.top)), path);
 		const isNeeded = ({what, path}: RestoreAction): boolean =>
 			paths.has(path) ||
 			(what === 'make' && parents.has(path)) ||
 			(what === 'remove' &&
+				!isForeign(path) &&
 				listAncestors(path).some(each => paths.has(each) && past.get(each)?.kind !== 'directory'));
 		const current = {root: report.mountpoint, entries: scan};
 		const changed = new Set(
 			force ? [] : await listChangedSince(context, {note, logged}, path, [...paths], current),
 		);
-		const {changes, left} = omitConflicts(force ? all.filter(isNeeded) : own, scan, each =>
-			changed.has(each),
+		const {changes, left} = omitConflicts(
+			force ? all.filter(isNeeded) : own,
+			{current: scan, past},
+			each => changed.has(each),
+			isForeign,
 		);
 		if (changes.length === 0 && left.length > 0)
 			throw await conflictError(

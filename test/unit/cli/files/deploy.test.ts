@@ -39,6 +39,8 @@ const start = async (t: ExecutionContext) => {
 	const stub = {
 		child: undefined as ChildProcess | undefined,
 		onCommit: (): unknown => undefined,
+		/** What a validator rejects once there has been a commit. */
+		rejected: [] as string[],
 		/** Undefined is no result. The ID is undefined for the present content. */
 		getResult: (_id: string | undefined): HookReport['result'] | undefined => 'ok',
 	};
@@ -52,9 +54,25 @@ const start = async (t: ExecutionContext) => {
 		beforeMs: COMMIT_MS - 1,
 	});
 	const node = await startNode({
-		report: () => ({...REPORT, mountpoint: root}),
+		report: () => {
+			const validator = {
+				name: 'v',
+				patterns: stub.rejected,
+				failing: false,
+				accepted: 0,
+				refused: 0,
+				failed: 0,
+			};
+			const validators = stub.rejected.length > 0 ? [validator] : [];
+			return {...REPORT, mountpoint: root, plugins: {validators, hooks: [], problems: []}};
+		},
 		control: {
 			...recordingControl([]),
+			async validateTree({paths}, {line}) {
+				for (const path of commits.length > 0 ? paths : [])
+					line(JSON.stringify({path, name: 'v', result: 'refused', message: 'no'}));
+				return Promise.resolve({text: ''});
+			},
 			async commit(request, {line}) {
 				const before = readTree(root);
 				for (const {what, path} of request.changes.toReversed())
@@ -191,6 +209,19 @@ test('a rollback reverts everything that does not conflict, and names the rest',
 	t.is(list(), PARTLY_REVERTED);
 });
 
+for (const [extent, script, outcome] of [
+	['complete', 'true', /the change was rolled back\n/],
+	['partial', INTERFERE, /cannot roll back: [^]*validator v rejects[^]*stays in place/],
+] as const)
+	test(`a validator ${extent === 'partial' ? 'stops' : 'does not stop'} a ${extent} rollback`, async t => {
+		const {sh, hfs, stub} = await start(t);
+		sh(RELEASE);
+		stub.rejected = ['p/'];
+		stub.onCommit = () => sh(script);
+		stub.getResult = id => (id === '1' ? 'failed' : 'ok');
+		t.regex(await hfs(`${APPLY} --rollback-on-failure`, 1), outcome);
+	});
+
 test('undo reverts everything that does not conflict, and the rest with --force', async t => {
 	const {sh, hfs, list} = await start(t);
 	sh(RELEASE);
@@ -213,6 +244,36 @@ test('undo skips a file whose directory is gone, and --force creates the directo
 	t.is(list(), BEFORE);
 	await hfs('undo 1 --yes --force', 0);
 	t.is(sh('cat mnt/p/e/f'), 'old\n');
+});
+
+test('undo restores no file into a directory that has become more open', async t => {
+	const {sh, hfs} = await start(t);
+	sh('mkdir -m 700 mnt/p/e; echo secret >mnt/p/e/f; echo new >src/a');
+	await hfs(APPLY, 0);
+	sh('mkdir -m 755 mnt/p/e');
+	t.notRegex(await hfs('undo 1 --yes', 3), /secret/);
+	t.is(sh('ls mnt/p/e'), '');
+});
+
+test('undo --force leaves .git alone', async t => {
+	const {sh, hfs, list} = await start(t);
+	sh(RELEASE);
+	await hfs(APPLY, 0);
+	sh('mkdir mnt/p/d/.git; echo kept | tee mnt/p/d/added >mnt/p/d/.git/HEAD');
+	await hfs('undo 1 --yes --force', 0);
+	t.is(list(), 'a:old\nb:old\nc:old\nd/.git/HEAD:kept\ngone:old\n');
+});
+
+test('excluded files and those outside PATH are no conflicts for a rollback', async t => {
+	const {sh, hfs, stub} = await start(t);
+	stub.getResult = id => {
+		if (id !== '1') return 'ok';
+		sh('touch mnt/teams/a/x.status mnt/teams/b');
+		return 'failed';
+	};
+	const output = await hfs('apply src teams/a --yes --owner --exclude *.status --rollback-on-failure', 1);
+	t.regex(output, /the change was rolled back\n/);
+	t.is(sh('find mnt/teams -type f | sort'), 'mnt/teams/a/x.status\nmnt/teams/b\n');
 });
 
 test('edit keeps the copies if the editor returns at once', async t => {
