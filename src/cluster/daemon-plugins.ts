@@ -3,7 +3,7 @@
  * plugin folder is watched.
  */
 import {readFile} from 'node:fs/promises';
-import {dirname, join} from 'node:path';
+import {dirname, isAbsolute, join} from 'node:path';
 import {type CommitHookResults, CommitResults} from '../overlay/plugins/commit-results.ts';
 import {decodePath} from '../overlay/plugins/hook-schedule.ts';
 import {NO_TURN, type TurnPeers, type TurnState} from '../overlay/plugins/hook-turn.ts';
@@ -242,6 +242,8 @@ class DaemonHooks {
 	/** See `Plugins.getHookTurn`. */
 	getTurn({from, hook, claim}: TurnRequest): TurnState | null {
 		if (!this.#isLoaded || this.#isStopped) return null;
+		// A slip while a failed hook is repaired must not continue the rollout. The folder's problem has its path as the name.
+		if (this.#hooks.listUnusable('').some(({name}) => name === hook || isAbsolute(name))) return null;
 		const turn = this.all.find(({name}) => name === hook)?.turn;
 		return turn === undefined ? NO_TURN : turn.respond(from, claim);
 	}
@@ -595,7 +597,7 @@ export class Plugins implements Validation {
 		return this.#hooks.getResults(request);
 	}
 
-	/** Handles a request of another node's `HookTurn`. Returns null while hekafsd starts or stops, and without quorum. */
+	/** Handles a request of another node's `HookTurn`. Returns null while hekafsd starts or stops, without quorum, and if the hook is unusable. */
 	getHookTurn(request: TurnRequest): TurnState | null {
 		return this.#hooks.getTurn(request);
 	}

@@ -79,11 +79,15 @@ const readHeader = async (file: string): Promise<string> => {
 	}
 };
 
-/** Returns the patterns of a command that cannot be used; `**` if they are unknown. */
+/**
+ * Returns the patterns of a command that cannot be used; `**` if they are unknown. A script that has no patterns and is
+ * not executable, such as a library of the hooks, has none.
+ */
 export const readIntendedPatterns = async (file: string): Promise<readonly string[]> => {
-	const patterns = parseCommandPatterns({
-		settings: parseHeaderSettings(await readHeader(file).catch(() => '')),
-	});
+	const settings = parseHeaderSettings(await readHeader(file).catch(() => ''));
+	const mode = (await stat(file).catch(() => undefined))?.mode ?? EXECUTABLE;
+	if (!settings.has('paths') && (mode & EXECUTABLE) === 0) return [];
+	const patterns = parseCommandPatterns({settings});
 	return 'problem' in patterns ? ['**'] : patterns;
 };
 

@@ -50,6 +50,8 @@ export class HookSchedule {
 	#lastSuccess: FileStamps;
 	/** Stamps at the start of the last run, until that run succeeds. */
 	#lastAttempt: FileStamps | undefined;
+	/** The paths of all runs since the last successful one. */
+	readonly #attempted = new Set<BytePath>();
 	/** Stamps of the last scan. */
 	#lastScan: FileStamps;
 	#changed = false;
@@ -77,6 +79,12 @@ export class HookSchedule {
 
 	get lastScan(): FileStamps {
 		return this.#lastScan;
+	}
+
+	/** The paths that have changed since the last successful run, or that a run has received since, or is to receive. */
+	get unconfirmed(): readonly BytePath[] {
+		const requested = this.#request === 'pending' ? this.#lastScan.keys() : [];
+		return [...diffStamps(this.#lastSuccess, this.#lastScan), ...this.#attempted, ...requested];
 	}
 
 	/** Whether the last scan has found changes for which no run has started. */
@@ -156,6 +164,7 @@ export class HookSchedule {
 			for (const path of stamps.keys()) paths.add(path);
 			this.#request = 'started';
 		}
+		for (const path of paths) this.#attempted.add(path);
 		this.#lastAttempt = stamps;
 		this.#lastRun = 'unchecked';
 		this.#running = true;
@@ -171,6 +180,7 @@ export class HookSchedule {
 		if (succeeded) {
 			this.#lastSuccess = this.#lastAttempt ?? this.#lastSuccess;
 			this.#lastAttempt = undefined;
+			this.#attempted.clear();
 			if (this.#request === 'started') this.#request = 'none';
 			this.#failures = 0;
 			this.#retryDueMs = Number.POSITIVE_INFINITY;

@@ -348,8 +348,8 @@ class Hook {
 	async observeFiles(
 		isSelected: (path: BytePath) => boolean,
 	): Promise<Pick<HookResult, 'problem'> | undefined> {
-		const {lastSuccess, lastScan, hasChanges} = this.#schedule;
-		if (!diffStamps(lastSuccess, lastScan).some(isSelected))
+		const {unconfirmed, lastScan, hasChanges} = this.#schedule;
+		if (!unconfirmed.some(isSelected))
 			return [...lastScan.keys()].some(isSelected) ? {problem: undefined} : undefined;
 		if (!hasChanges) return this.#lastResult;
 		return (

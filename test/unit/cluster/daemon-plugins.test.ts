@@ -136,6 +136,7 @@ test("members receive the digest of each validator's file, and the public does n
 for (const [cause, header, mode, folderMode, failing] of [
 	['is not executable', 'paths: p/*/f q/**', 0o644, 0o755, ['', 'p', 'p/x', 'q/x/y']],
 	['has no patterns', 'delay: 1', 0o755, 0o755, ['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r']],
+	['has no patterns and is not executable', 'delay: 1', 0o644, 0o755, []],
 	['is in a writable folder', 'paths: r', 0o755, 0o777, ['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r']],
 ] as const)
 	test(`a hook that ${cause} fails the deployments that it may be meant for`, async t => {
@@ -155,4 +156,5 @@ for (const [cause, header, mode, folderMode, failing] of [
 			),
 			[...failing],
 		);
+		t.is(plugins.getHookTurn({from: NODE_A, hook: 'h'}) === null, failing.length > 0, 'its state is unknown');
 	});

@@ -191,6 +191,11 @@ test('a query reports whether a hook has succeeded on the present content of a p
 		query(path, path);
 		t.deepEqual(await listSuccesses(path), expected, path);
 	}
+	const reverted = pathMap(['same/f', 'changed/f', 'removed/f'].map(path => [path, '1'] as const));
+	hooks.recordScan(reverted, 2000);
+	query('reverted', 'changed');
+	hooks.recordScan(reverted, 3000);
+	t.deepEqual(await listSuccesses('reverted'), [false], 'the hook has also failed on the former content');
 });
 
 test('after a restart, an unfinished run stops the rollout and is repeated', async t => {
