@@ -17,7 +17,8 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
+import {inBrick, runScrub} from '../support/cluster/scrub.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3);
@@ -343,6 +344,11 @@ for (const [kind, create] of Object.entries(REPLACEMENTS))
 			await waitFor(async () => (await listAnnouncements(h1)).length === 0, {what: 'no node writes'});
 			await readUntilMirrorServes(h1, readMtime);
 			t.is(await readMtime(), mtime, 'from the mirror');
+			if (kind === 'file' && HAS_SOAK_TESTS) {
+				await inBrick(h1, `corrupt ${raced}/entry`);
+				t.like(await runScrub(h1), {repaired: 1, unrepaired: 0}, 'its damaged replica can be quarantined');
+				await cluster.waitUntilHealed();
+			}
 			await h1.shell(`mkdir /srv/${raced}; echo applied >/srv/${raced}/entry`);
 			await runHfsConfig(h1, 'apply', `/srv/${raced}`, raced, '--yes');
 		},

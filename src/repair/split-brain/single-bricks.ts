@@ -88,6 +88,8 @@ const openBrick = async (o: SingleBricksOptions, server: Server): Promise<Brick>
 		runDirectory: o.runDirectory,
 		name: `single-${server.uuid}`,
 		logFile: o.logFile,
+		// A lookup can return the times of a replaced file (GLUSTER.md G40). tar would take them for a concurrent change.
+		cacheTimeoutS: 0,
 	});
 	return {server, mount, backing: openBacking({root: mount.directory, connection: mount.connection})};
 };
