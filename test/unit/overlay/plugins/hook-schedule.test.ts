@@ -33,7 +33,7 @@ const GOOD = files({a: '1 10 644 0 0 good='});
 const BAD = files({a: '2 20 644 0 0 bad='});
 const REVERTED = files({a: '3 30 644 0 0 good='});
 
-/** Returns the schedule of a hook with `hekafs-parallel` that has begun a run for GOOD. */
+/** Returns the schedule of a hook with `hekafs-parallel` that has begun a run on the stamps `GOOD`. */
 const beginRollout = (): HookSchedule => {
 	const schedule = Object.assign(new HookSchedule(0, new Map()), {skipsSameContent: true});
 	schedule.recordScan(GOOD, 0);
