@@ -93,6 +93,7 @@ export class Store {
 			node,
 			counter: this.counter,
 			overlay: () => this.#overlay,
+			clockOffsetMs: () => this.history.clock.measureOffsetMs(),
 			getIdleVersion: () => this.leases?.idleVersion,
 			onRecords: (from, records, areNew) => {
 				const remote = from === node.self ? records.filter(({transaction}) => transaction) : records;

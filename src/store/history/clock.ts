@@ -121,6 +121,12 @@ export class ClusterClock {
 		return this.update() + monotonicMs();
 	}
 
+	/** Returns the wall time minus this node's clock, in whole ms. */
+	measureOffsetMs(): number {
+		this.update();
+		return Math.round(this.#medianMs - this.#localMs);
+	}
+
 	/**
 	 * Takes the latest samples into account. Call after each poll.
 	 * @returns The cluster time minus `monotonicMs`.

@@ -217,8 +217,11 @@ interface SegmentHeader {
 
 export type SegmentItem =
 	| {readonly kind: 'header'; readonly header: SegmentHeader}
-	/** The changes of other nodes that this node had seen when it wrote the following records. */
-	| {readonly kind: 'seen'; readonly seen: VersionVector}
+	/**
+	 * For the following records: the changes of other nodes that this node had seen when it wrote them, and the median
+	 * clock of the config servers minus its own.
+	 */
+	| {readonly kind: 'seen'; readonly seen: VersionVector; readonly clockOffsetMs?: number}
 	| {readonly kind: 'record'; readonly record: JournalRecord}
 	/** Written by a newer version, or not by HekaFS. */
 	| {readonly kind: 'unknown'};
@@ -239,8 +242,12 @@ export const encodeHeader = ({node, run, first, cleanly}: SegmentHeader): Buffer
 	packr.pack([HEADER, JOURNAL_FORMAT, node, run, first, cleanly]);
 
 /** Encodes the payload of a `seen` entry. */
-export const encodeSeen = (seen: VersionVector): Buffer =>
-	packr.pack([SEEN, Object.fromEntries([...seen].toSorted(([a], [b]) => (a < b ? -1 : 1)))]);
+export const encodeSeen = (seen: VersionVector, clockOffsetMs?: number): Buffer =>
+	packr.pack([
+		SEEN,
+		Object.fromEntries([...seen].toSorted(([a], [b]) => (a < b ? -1 : 1))),
+		clockOffsetMs ?? null,
+	]);
 
 /** Encodes the payload of a record. */
 export const encodeRecord = (r: JournalRecord): Buffer => {
@@ -300,7 +307,7 @@ const readHeader = ([, format, uuid, run, first, cleanly]: readonly unknown[]): 
 	return {kind: 'header', header: {node, run, first, cleanly: cleanly === true}};
 };
 
-const readSeen = ([, value]: readonly unknown[]): SegmentItem => {
+const readSeen = ([, value, clockOffsetMs]: readonly unknown[]): SegmentItem => {
 	if (typeof value !== 'object' || value === null) return {kind: 'unknown'};
 	const seen = new Map<NodeUuid, number>();
 	for (const [uuid, counter] of Object.entries(value)) {
@@ -308,7 +315,7 @@ const readSeen = ([, value]: readonly unknown[]): SegmentItem => {
 		if (node === undefined || !isCount(counter)) return {kind: 'unknown'};
 		seen.set(node, counter);
 	}
-	return {kind: 'seen', seen};
+	return {kind: 'seen', seen, ...(typeof clockOffsetMs === 'number' && {clockOffsetMs})};
 };
 
 const readRecord = (values: readonly unknown[]): SegmentItem => {

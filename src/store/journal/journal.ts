@@ -40,6 +40,8 @@ export interface JournalOptions {
 	readonly counter: Pick<JournalCounter, 'start' | 'cleanly' | 'reserveAhead' | 'close'>;
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
+	/** As in `JournalWriterOptions`. */
+	readonly clockOffsetMs?: () => number;
 	/** Returns `Leases.idleVersion`. Default: unknown. */
 	readonly getIdleVersion?: () => string | undefined;
 	/**
@@ -94,6 +96,7 @@ export class Journal {
 			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
+			clockOffsetMs: options.clockOffsetMs,
 			seenAtMs: () => this.#seenAtMs,
 			onRecords: records => {
 				this.busyWriters.add(node.self, records);

@@ -20,7 +20,7 @@ import {
 	filterSegments,
 } from './format.ts';
 import {REORDER_WINDOW} from './gaps.ts';
-import {compareVectors, type VersionVector} from './vector.ts';
+import {type VersionVector} from './vector.ts';
 import {type JournalFiles} from './ports.ts';
 import {retainExpired} from './expired.ts';
 
@@ -47,6 +47,8 @@ export interface JournalWriterOptions {
 	readonly files: () => JournalFiles | undefined;
 	/** Returns the changes of other nodes that this node has seen. */
 	readonly seen: () => VersionVector;
+	/** Returns the median clock of the config servers minus this node's, in whole ms. */
+	readonly clockOffsetMs?: (() => number) | undefined;
 	/** Returns when `seen` last changed, in ms since the epoch. */
 	readonly seenAtMs: () => number;
 	/** Called with the written records, in counter order. */
@@ -70,8 +72,8 @@ export class JournalWriter {
 	#cleanly: boolean;
 	/** The counter of the last record that was written. */
 	#last: number | undefined;
-	/** The last `seen` vector written to the segment. */
-	#lastSeenVector: VersionVector | undefined;
+	/** The last `seen` entry written to the segment. */
+	#lastSeen: Buffer | undefined;
 	#failing = false;
 	/**
 	 * Size limit of the next batch: halved after a failure, doubled after a success. With distant servers, the lookups
@@ -153,7 +155,7 @@ export class JournalWriter {
 
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
 		// Taken first, so that the states include every change that `seen` claims.
-		const seen = this.#options.seen();
+		const seen = encodeSeen(this.#options.seen(), this.#options.clockOffsetMs?.());
 		const records = await this.#addFileStates(files, batch);
 		const first = batch[0]!.counter;
 		// Records inherited from a killed run continue that run. The unclean shutdown is marked after them.
@@ -165,18 +167,13 @@ export class JournalWriter {
 		const segment = await this.#openSegment(files, first);
 		const payloads: Buffer[] = [];
 		if (segment.size === 0) payloads.push(encodeHeader(this.#header(first)));
-		if (
-			segment.size === 0 ||
-			this.#lastSeenVector === undefined ||
-			compareVectors(this.#lastSeenVector, seen) !== 'equal'
-		)
-			payloads.push(encodeSeen(seen));
+		if (segment.size === 0 || this.#lastSeen?.equals(seen) !== true) payloads.push(seen);
 		for (const record of records) payloads.push(encodeRecord(record));
 		segment.size = await files.append(segment.path, encodeFrames(payloads), FILE_MODE);
 		// Other nodes read when the mtime changes, and list when the atime does. If this fails, their next sweep does both.
 		if (await succeeds(files.touch(JOURNAL_DIRECTORY, segment.isSignalled ? 'mtime' : 'both')))
 			segment.isSignalled = true;
-		this.#lastSeenVector = seen;
+		this.#lastSeen = seen;
 		this.#cleanly = true;
 		this.#last = batch.at(-1)!.counter;
 		this.#pending = this.#pending.slice(batch.length);
@@ -217,7 +214,6 @@ export class JournalWriter {
 			await files.remove(`${directory}/${name}`);
 		}
 		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0, isSignalled: false};
-		this.#lastSeenVector = undefined;
 		return this.#segment;
 	}
 }
