@@ -33,13 +33,12 @@ nativeTest(
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(
-			`mkdir ${ROOT}/links && cd ${ROOT}/links && touch f && for n in $(seq 12); do ln f $n; done`,
-		);
+		await h2.shell(`mkdir ${ROOT}/old && cd ${ROOT}/old && touch f && for n in $(seq 40); do ln f $n; done`);
 		await h3.powerOff();
 		for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
-		// A heal skips some of these removals (GLUSTER.md G42).
-		await h1.shell(`rm ${ROOT}/links/[0-9]*`);
+		// A heal skips some of these removals (GLUSTER.md G42). Neither the recent links by another node nor the later
+		// changes may keep them.
+		await h1.shell(`cd ${ROOT} && rm old/[0-9]* && echo 1 >old/f && mv old links`);
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
 		await h2.shell(`cd ${ROOT}/d && ln b a`);
 		await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);

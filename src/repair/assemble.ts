@@ -21,6 +21,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {type Task} from '../system/util/tasks.ts';
 import {Activity} from './activity.ts';
 import {AnonymousLinkRenamer} from './brick-health/anonymous-links.ts';
+import {HealedFiles} from './brick-health/healed-files.ts';
 import {HealIndexMonitor} from './brick-health/heal-index-monitor.ts';
 import {LocalDisks} from './brick-health/local-disks.ts';
 import {BrickWithdrawal} from './brick-health/withdrawal.ts';
@@ -124,8 +125,9 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		log: node.ports.log,
 		publish: store.invalidateLeases,
 	});
-	const anonymousLinks = new AnonymousLinkRenamer(() => getAnonymousDirectory(node));
-	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames, anonymousLinks});
+	const healedFiles = new HealedFiles(() => node.state?.brick?.directory);
+	const anonymousLinks = new AnonymousLinkRenamer(() => getAnonymousDirectory(node), healedFiles.add);
+	const resurrectedFiles = new ResurrectedFileCleaner({node, journal, formerNames, healedFiles});
 	const repairs = makeRepairSchedule(settings, node, loop, gluster, {
 		onRepaired,
 		measureClockSkew: () => discovery.measureClockSkew(),

@@ -9,21 +9,12 @@
  * A client may since have removed or replaced the file at its new name. The former name is then the only one, and its
  * removal deletes the file. That requires a successful rename of this very file out of this very directory, and no later
  * change of the file: a client may have linked it, or reused the former name for new content.
- *
- * A removed hard link (G42) is proved like a rename, but only by the removal that was known before the name was seen. A
- * later one would also match a program that keeps linking and removing the name, as a lock. A later change of
- * the file refutes the proof, since a client may have reused the name for new content.
  */
-import {
-	type FileState,
-	type JournalRecord,
-	type SegmentItem,
-	SEGMENTS_MAX,
-} from '../../store/journal/format.ts';
+import {type FileState, type JournalRecord, type SegmentItem} from '../../store/journal/format.ts';
 import {getDirectoryTargets, getLostName, mayHaveTakenEffect} from '../../store/journal/rename-tracking.ts';
-import {type VersionVector} from '../../store/journal/vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type BytePath, getBaseName, toBytePath} from '../../system/util/byte-path.ts';
+import {isCertainlyBefore, type RecordPosition, RecordPositions} from './record-order.ts';
 
 /** A name, and the inode number of its directory. */
 interface LinkName {
@@ -31,33 +22,14 @@ interface LinkName {
 	readonly directory: string | undefined;
 }
 
-/** A file that has, or has had, both names of a recorded rename, or that has a removed link. */
+/** A file that has, or has had, both names of a recorded rename. */
 export interface DoubleName {
 	readonly ino: string;
 	readonly from: LinkName;
 	readonly to: LinkName;
 	/** The file's present state, if it no longer has the name `to`. */
 	readonly deleted?: FileState | undefined;
-	/** For a removed link: the time of the record. `to` then equals `from`. */
-	readonly unlinkedAtMs?: number;
 }
-
-/** Where a record stands in the history of the cluster. */
-interface RecordPosition {
-	readonly node: NodeUuid;
-	readonly counter: number;
-	readonly timeMs: number;
-	readonly seen: VersionVector | undefined;
-}
-
-/** A record is written some time after its change, so its `seen` vector can include slightly later changes. */
-const ORDER_MARGIN_MS = 60_000;
-
-/** Between nodes, the version vector and the clocks must agree. */
-const isCertainlyBefore = (one: RecordPosition, other: RecordPosition): boolean =>
-	one.node === other.node
-		? one.counter <= other.counter
-		: (other.seen?.get(one.node) ?? 0) >= one.counter && one.timeMs + ORDER_MARGIN_MS < other.timeMs;
 
 const isAt = (path: Uint8Array | null, name: LinkName): boolean =>
 	path !== null && toBytePath(path) === name.path;
@@ -79,15 +51,9 @@ const mayHaveAssigned = (record: JournalRecord, name: LinkName, ino: string): bo
 const mayHaveChanged = ({path, inodes}: JournalRecord, name: LinkName, ino: string): boolean =>
 	inodes?.[0] == null ? isAt(path, name) : inodes[0] === ino;
 
-const isNameChange = ({operation, to}: JournalRecord): boolean => operation === 'unlink' || to !== null;
-
-/** Whether a record's `path` was in the directory of this name. The recorded path alone may be outdated. */
-const isInDirectory = ({inodes}: JournalRecord, name: LinkName): boolean =>
-	name.directory !== undefined && inodes?.[1] === name.directory;
-
-/** Whether a rename certainly took this name from the file `ino`. */
-const hasMoved = (record: JournalRecord, name: LinkName, ino: string): boolean =>
-	record.errno === 0 && record.after?.ino === ino && isInDirectory(record, name);
+/** Whether a rename certainly took this name from the file `ino`. The recorded path alone may be outdated. */
+const hasMoved = ({errno, after, inodes}: JournalRecord, {directory}: LinkName, ino: string): boolean =>
+	errno === 0 && after?.ino === ino && directory !== undefined && inodes?.[1] === directory;
 
 /** Whether two states have the same inode number, size and modification time. */
 export const isSameState = (one: FileState, other: FileState | null | undefined): boolean =>
@@ -101,9 +67,7 @@ export class FormerNameProof {
 	readonly #names: DoubleName;
 	readonly #renames: RecordPosition[] = [];
 	readonly #assignments: RecordPosition[] = [];
-	readonly #seen = new Map<NodeUuid, VersionVector>();
-	readonly #segments = new Map<NodeUuid, number>();
-	readonly #oldest = new Map<NodeUuid, RecordPosition>();
+	readonly #positions = new RecordPositions();
 	#hasLostNewName = false;
 	/** Writes through an open descriptor are recorded up to 5 s late, but change the file's state at once. */
 	#isStateRecorded = false;
@@ -114,32 +78,18 @@ export class FormerNameProof {
 
 	/** Consumes a node's journal entries, in order, in any number of parts. */
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
-		const {ino, from, to, deleted, unlinkedAtMs} = this.#names;
+		const {ino, from, to, deleted} = this.#names;
 		const isDeleted = deleted !== undefined;
-		for (const entry of entries) {
-			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
-			if (entry.kind === 'header') this.#segments.set(node, (this.#segments.get(node) ?? 0) + 1);
-			if (entry.kind !== 'record') continue;
-			const {record} = entry;
-			const position = {node, counter: record.counter, timeMs: record.timeMs, seen: this.#seen.get(node)};
-			if (!this.#oldest.has(node)) this.#oldest.set(node, position);
+		for (const [record, position] of this.#positions.read(node, entries)) {
 			if (!mayHaveTakenEffect(record)) continue;
 			const lost = getLostName(record);
 			const losesNewName = lost?.ino === ino && lost.name === to.path;
 			this.#hasLostNewName ||= losesNewName;
 			this.#isStateRecorded ||= isDeleted && isSameState(deleted, record.after);
-			if (record.operation === 'unlink' && losesNewName && record.timeMs === unlinkedAtMs) {
-				if (isInDirectory(record, from)) this.#renames.push(position);
-			} else if (
-				unlinkedAtMs === undefined &&
-				record.operation === 'rename' &&
-				isAt(record.path, from) &&
-				isAt(record.to, to)
-			) {
+			if (record.operation === 'rename' && isAt(record.path, from) && isAt(record.to, to)) {
 				if (!isDeleted || hasMoved(record, from, ino)) this.#renames.push(position);
 			} else if (
 				mayHaveAssigned(record, from, ino) ||
-				(unlinkedAtMs !== undefined && !isNameChange(record) && mayHaveChanged(record, from, ino)) ||
 				(isDeleted ? !losesNewName && mayHaveChanged(record, from, ino) : mayHaveAssigned(record, to, ino))
 			)
 				this.#assignments.push(position);
@@ -149,11 +99,8 @@ export class FormerNameProof {
 	/** Whether the records read so far show that `from` is a former name. */
 	get holds(): boolean {
 		if (this.#names.deleted !== undefined && !(this.#hasLostNewName && this.#isStateRecorded)) return false;
-		// A pruned record may have been a link. A writer prunes before it starts the next segment.
-		const pruned = [...this.#oldest.values()].filter(
-			({node}) => (this.#segments.get(node) ?? 0) >= SEGMENTS_MAX - 1,
-		);
-		const others = [...this.#assignments, ...pruned];
+		// A pruned record may have been a link.
+		const others = [...this.#assignments, ...this.#positions.afterPruned];
 		return this.#renames.some(rename => others.every(other => isCertainlyBefore(other, rename)));
 	}
 }

@@ -1,6 +1,6 @@
 /**
  * Removes the former name of a file that has both names of a rename (GLUSTER.md G18, G20): after heals, and before a
- * client writes to the file.
+ * client writes to the file. Also removes the hard links that a heal has missed (G42).
  */
 import {describeError} from '../../system/errors.ts';
 import {JournalFollower} from '../../store/journal/follower.ts';
@@ -10,9 +10,16 @@ import {escapePath} from '../../store/journal/log.ts';
 import {isRetryable, type JournalFiles} from '../../store/journal/ports.ts';
 import {getSharedIno, type Rename, RenameTracker} from '../../store/journal/rename-tracking.ts';
 import {Errno} from '../../system/posix/errno.ts';
-import {getParentPath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {
+	type BytePath,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+	toBytePath,
+} from '../../system/util/byte-path.ts';
 import {type Clock, sleep} from '../../system/util/wait.ts';
 import {type DoubleName, FormerNameProof, isSameState} from './former-name-proof.ts';
+import {RemovedLinkProof} from './removed-links.ts';
 
 /** A link that was visible this long ago has its record in the journal, unless writing it timed out. */
 const LINK_RECORDED_MS = RECORD_WAIT_MS + 500;
@@ -28,9 +35,18 @@ export interface FormerNameOptions {
 
 /** A rename whose two names refer to one file, or did so until a client deleted the file at the new name. */
 export interface Suspect extends DoubleName {
-	/** Absent for a removed link. */
-	readonly rename?: Rename;
+	readonly rename: Rename;
 }
+
+const followJournals = (
+	files: JournalFiles,
+	proofs: ReadonlyArray<FormerNameProof | RemovedLinkProof>,
+): JournalFollower =>
+	new JournalFollower({
+		files: () => files,
+		onlyOnce: () => false,
+		onEntries: (node, entries) => proofs.forEach(proof => proof.read(node, entries)),
+	});
 
 /** Tracks renames, and removes former names that `FormerNameProof` confirms. */
 export class FormerNameRemover {
@@ -109,19 +125,17 @@ export class FormerNameRemover {
 		const {clock} = this.#options;
 		const recordedAtMs = clock.now() + LINK_RECORDED_MS;
 		const proofs = suspects.map(suspect => ({suspect, proof: new FormerNameProof(suspect)}));
-		const follower = new JournalFollower({
-			files: () => files,
-			onlyOnce: () => false,
-			onEntries: (node, entries) => proofs.forEach(({proof}) => proof.read(node, entries)),
-		});
+		const follower = followJournals(
+			files,
+			proofs.map(({proof}) => proof),
+		);
 		await follower.readToEnd();
 		if (proofs.some(({proof}) => proof.holds)) {
 			// The second name may come from a link(2) that is still waiting for its record.
 			await sleep(clock, Math.max(0, recordedAtMs - clock.now()));
 			await follower.readToEnd();
 		}
-		for (const {suspect, proof} of proofs)
-			if (!proof.holds && suspect.rename !== undefined) this.#refuted.set(suspect.rename, suspect.ino);
+		for (const {suspect, proof} of proofs) if (!proof.holds) this.#refuted.set(suspect.rename, suspect.ino);
 		return proofs.filter(({proof}) => proof.holds).map(({suspect}) => suspect);
 	}
 
@@ -130,13 +144,54 @@ export class FormerNameRemover {
 	 * the change.
 	 * @returns Whether this call removed the name; undefined if writes are not allowed now.
 	 */
-	async remove({ino, from, to, deleted, unlinkedAtMs}: DoubleName): Promise<boolean | undefined> {
-		const path = pathToBytes(from.path);
-		const isRemoved = await this.#options.journal.writing(async files => {
+	async remove({ino, from, to, deleted}: DoubleName): Promise<boolean | undefined> {
+		return this.#removeName(from.path, async (files, path) => {
 			const [current] = await files.states([deleted === undefined ? to.path : from.path]);
 			const isUnchanged = deleted === undefined ? current?.ino === ino : isSameState(deleted, current);
-			return isUnchanged && files.removeIfSame(path, ino, unlinkedAtMs !== undefined);
+			return isUnchanged && files.removeIfSame(path, ino);
 		});
+	}
+
+	/**
+	 * Reads all journals, and removes the names of these files that `RemovedLinkProof` confirms. The caller publishes the
+	 * changes.
+	 * @param findDirectories Returns the present paths of directories, by inode number.
+	 * @returns For each such name, the result of its removal as in `remove`.
+	 * @throws As `JournalFollower.readToEnd`.
+	 */
+	async *removeLinks(
+		files: JournalFiles,
+		inos: readonly string[],
+		findDirectories: () => Promise<ReadonlyMap<string, BytePath>>,
+	): AsyncGenerator<boolean | undefined> {
+		const proof = new RemovedLinkProof(inos);
+		const follower = followJournals(files, [proof]);
+		await follower.readToEnd();
+		const directories = await findDirectories();
+		// Only these removals count. A later one would also match a program that keeps linking and removing a name.
+		const links = proof.removals
+			.filter(({directory}) => directories.has(directory))
+			.map(link => ({link, path: joinPath(directories.get(link.directory)!, link.name)}))
+			.filter(({link, path}) => proof.holds(link, path));
+		const states = await files.states(links.map(({path}) => path));
+		const present = links.filter(({link}, i) => states[i]?.ino === link.ino);
+		if (present.length === 0) return;
+		await sleep(this.#options.clock, LINK_RECORDED_MS);
+		await follower.readToEnd();
+		for (const {link, path} of present.filter(each => proof.holds(each.link, each.path)))
+			yield this.#removeName(path, async (current, bytes) => {
+				const [directory] = await current.states([getParentPath(path)]);
+				// A rename does not delete a file, so its former name stays if the file has no other.
+				return directory?.ino === link.directory && current.removeIfSame(bytes, link.ino, link.isRename);
+			});
+	}
+
+	async #removeName(
+		name: BytePath,
+		remove: (files: JournalFiles, path: Buffer) => Promise<boolean>,
+	): Promise<boolean | undefined> {
+		const path = pathToBytes(name);
+		const isRemoved = await this.#options.journal.writing(async files => remove(files, path));
 		if (isRemoved === true)
 			this.#options.log(`heal: removed a file that GlusterFS had resurrected: ${escapePath(path)}`);
 		return isRemoved;

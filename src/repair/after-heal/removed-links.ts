@@ -1,62 +1,112 @@
-/** Tracks the removed hard links of files that have further names, which a heal can resurrect (GLUSTER.md G42). */
-import {type JournalRecord} from '../../store/journal/format.ts';
-import {type JournalFiles} from '../../store/journal/ports.ts';
-import {getLostName} from '../../store/journal/rename-tracking.ts';
-import {type BytePath, getParentPath, toBytePath} from '../../system/util/byte-path.ts';
-import {type DoubleName} from './former-name-proof.ts';
+/**
+ * Decides from the journals which names of a file with several links are left over from a heal (GLUSTER.md G42). No I/O.
+ *
+ * An existing file gains a name only by a link or a rename. If all such records for a directory entry precede one that
+ * has taken the entry from the file, no client has put the file there again. Entries are identified by the inode number
+ * of their directory, so renames of directories do not matter.
+ */
+import {type NodeUuid} from '../../membership/ids.ts';
+import {type JournalRecord, type SegmentItem} from '../../store/journal/format.ts';
+import {getLostName, mayHaveTakenEffect} from '../../store/journal/rename-tracking.ts';
+import {type BytePath, getBaseName, toBytePath} from '../../system/util/byte-path.ts';
+import {hasSeen, isCertainlyBefore, type RecordPosition, RecordPositions} from './record-order.ts';
 
-/** Maximum number of links tracked; the oldest are evicted. */
-const LINKS_MAX = 8192;
-
-/** A successful removal, after which the file `ino` may still have had a name. */
+/** A directory entry that a client has removed or renamed. Inode numbers have 16 hexadecimal digits. */
 export interface RemovedLink {
-	readonly name: BytePath;
 	readonly ino: string;
-	readonly timeMs: number;
+	readonly directory: string;
+	readonly name: BytePath;
+	readonly isRename: boolean;
+	readonly position: RecordPosition;
 }
 
-/** Tracks the last removal at each name. Records can arrive out of order, so confirm with `FormerNameProof`. */
-export class RemovedLinkTracker {
-	readonly #links = new Map<BytePath, RemovedLink>();
+/** The last value of each node, by key. A node's earlier records precede its later ones, so they decide nothing. */
+class LastByNode<T> {
+	readonly #values = new Map<string, Map<NodeUuid, T>>();
 
-	/** Applies records. A later link or rename to the name cancels its removal. */
-	apply(records: readonly JournalRecord[]): void {
-		for (const record of records) {
-			const {operation, errno, to, after, timeMs, transaction} = record;
-			// The record of a file's last link has its attributes. In a transaction, every record has them.
-			const mayHaveLinks = after === null || transaction !== undefined;
-			const lost = operation === 'unlink' && mayHaveLinks ? getLostName(record) : undefined;
-			const name = to === null ? lost?.name : toBytePath(to);
-			if (errno !== 0 || name === undefined || (this.#links.get(name)?.timeMs ?? 0) > timeMs) continue;
-			this.#links.delete(name);
-			if (lost !== undefined) this.#links.set(name, {...lost, timeMs});
-			if (this.#links.size > LINKS_MAX) this.#links.delete(this.#links.keys().next().value!);
+	set(key: string, node: NodeUuid, value: T): void {
+		this.#values.set(key, (this.#values.get(key) ?? new Map<NodeUuid, T>()).set(node, value));
+	}
+
+	/** Returns the values of the given keys; by default, of all. */
+	list(keys: Iterable<string> = this.#values.keys()): readonly T[] {
+		return [...keys].flatMap(key => [...(this.#values.get(key)?.values() ?? [])]);
+	}
+}
+
+/** As in the history, the median clock orders changes that are close together, unless a version vector contradicts it. */
+const precedes = (one: RecordPosition, other: RecordPosition): boolean =>
+	isCertainlyBefore(one, other) ||
+	(!hasSeen(one, other) && (one.medianMs ?? Infinity) < (other.medianMs ?? -Infinity));
+
+/** A record that does not identify the file has the `ino` undefined. */
+const toEntryKey = (ino: string | undefined, directory: string, name: BytePath): string =>
+	`${ino}/${directory}/${name}`;
+const toPathKey = (ino: string, path: BytePath): string => `${ino}:${path}`;
+
+/** Collects the records that concern the names of some files. */
+export class RemovedLinkProof {
+	readonly #inos: ReadonlySet<string>;
+	readonly #positions = new RecordPositions();
+	readonly #removals = new LastByNode<RemovedLink>();
+	/** Links and renames by their new entry, or by inode number if its name is unknown. Writes by their path. */
+	readonly #uses = new LastByNode<RecordPosition>();
+
+	constructor(inos: Iterable<string>) {
+		this.#inos = new Set(inos);
+	}
+
+	/** Consumes a node's journal entries, in order, in any number of parts. */
+	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
+		for (const [record, position] of this.#positions.read(node, entries)) {
+			if (record.errno === 0) this.#readRemoval(record, position);
+			const key = mayHaveTakenEffect(record) ? this.#identifyUse(record) : undefined;
+			if (key !== undefined) this.#uses.set(key, node, position);
 		}
 	}
 
-	get all(): readonly RemovedLink[] {
-		return [...this.#links.values()];
+	/** Each node's last removal of each entry. */
+	get removals(): readonly RemovedLink[] {
+		return this.#removals.list();
 	}
 
-	/** Stops tracking removals on which all servers agree. */
-	forget(links: readonly RemovedLink[]): void {
-		for (const link of links) if (this.#links.get(link.name) === link) this.#links.delete(link.name);
+	/**
+	 * Whether the records read so far show that a removed entry must not exist. A write counts as creating the name
+	 * again, since the client would have created it if the heal had not.
+	 * @param path The entry's present path.
+	 */
+	holds({ino, directory, name, position}: RemovedLink, path: BytePath): boolean {
+		const keys = [
+			ino,
+			toPathKey(ino, path),
+			...[ino, undefined].map(each => toEntryKey(each, directory, name)),
+		];
+		return [...this.#uses.list(keys), ...this.#positions.afterPruned].every(use => precedes(use, position));
+	}
+
+	#readRemoval(record: JournalRecord, position: RecordPosition): void {
+		const {operation, path, after, inodes} = record;
+		const isRename = operation === 'rename';
+		const [ino, directory] = [isRename ? after?.ino : getLostName(record)?.ino, inodes?.[1]];
+		if (ino === undefined || !this.#inos.has(ino) || directory == null || path === null) return;
+		const name = getBaseName(toBytePath(path));
+		this.#removals.set(toEntryKey(ino, directory, name), position.node, {
+			ino,
+			directory,
+			name,
+			isRename,
+			position,
+		});
+	}
+
+	#identifyUse({operation, path, to, after, inodes}: JournalRecord): string | undefined {
+		const ino = operation === 'rename' ? after?.ino : (inodes?.[0] ?? undefined);
+		if (ino !== undefined && !this.#inos.has(ino)) return undefined;
+		if (operation === 'link' || operation === 'rename')
+			return to === null || inodes?.[2] == null
+				? ino
+				: toEntryKey(ino, inodes[2], getBaseName(toBytePath(to)));
+		const isWrite = operation === 'write' || operation === 'truncate';
+		return isWrite && ino !== undefined && path !== null ? toPathKey(ino, toBytePath(path)) : undefined;
 	}
 }
-
-/**
- * Returns the removed links whose names refer to the same file again.
- * @throws As `JournalFiles.states`.
- */
-export const findPresentLinks = async (
-	files: JournalFiles,
-	links: readonly RemovedLink[],
-): Promise<readonly DoubleName[]> => {
-	const states = await files.states(links.map(({name}) => name));
-	const present = links.filter(({ino}, i) => states[i]?.ino === ino);
-	const directories = await files.states(present.map(({name}) => getParentPath(name)));
-	return present.map(({name, ino, timeMs}, i) => {
-		const from = {path: name, directory: directories[i]?.ino};
-		return {ino, from, to: from, unlinkedAtMs: timeMs};
-	});
-};

@@ -11,9 +11,8 @@ import {
 	filterResurrected,
 } from '../../store/journal/rename-tracking.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
-import {type AnonymousLinkRenamer} from '../brick-health/anonymous-links.ts';
+import {type HealedFiles} from '../brick-health/healed-files.ts';
 import {type FormerNameRemover, type Suspect} from './former-names.ts';
-import {findPresentLinks, type RemovedLink, RemovedLinkTracker} from './removed-links.ts';
 import {Tombstones} from './tombstones.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {type JournalFiles} from '../../store/journal/ports.ts';
@@ -42,14 +41,13 @@ export interface ResurrectedFilesOptions {
 	readonly node: ControllerState;
 	readonly journal: Pick<Journal, 'catchUp' | 'files' | 'writing'>;
 	readonly formerNames: FormerNameRemover;
-	readonly anonymousLinks: Pick<AnonymousLinkRenamer, 'hasSeen'>;
+	readonly healedFiles: Pick<HealedFiles, 'list' | 'findDirectories'>;
 }
 
 /** Tracks recent removals and renames, and repeats those that a heal has undone. */
 export class ResurrectedFileCleaner {
 	readonly #options: ResurrectedFilesOptions;
 	readonly #removals = new RemovalTracker();
-	readonly #links = new RemovedLinkTracker();
 	/** Renames that were checked after all servers had them. */
 	readonly #settled = new WeakSet<Rename>();
 	readonly #startedMs = Date.now();
@@ -61,7 +59,6 @@ export class ResurrectedFileCleaner {
 	/** Tracks the removals in records from any node. */
 	trackRecords(records: readonly JournalRecord[]): void {
 		this.#removals.apply(records);
-		this.#links.apply(records);
 	}
 
 	/**
@@ -69,12 +66,12 @@ export class ResurrectedFileCleaner {
 	 * @returns The number of names removed or restored.
 	 */
 	async remove(set: ServerSet): Promise<number> {
-		const {node, journal, formerNames} = this.#options;
+		const {node, journal, formerNames, healedFiles} = this.#options;
 		let count = hasServer(set, node.self) ? await this.#completeRemovals() : 0;
 		try {
 			await journal.catchUp();
 			// Every config server does this, so that it does not depend on any one of them.
-			const [removals, links] = [this.#removals.all, this.#links.all];
+			const removals = this.#removals.all;
 			// The latest renames are always checked, because a client may have repeated one without a record.
 			const renames = formerNames.renames.all.filter(
 				(each, i, all) => !this.#settled.has(each) || i >= all.length - BATCH_SIZE,
@@ -106,31 +103,25 @@ export class ResurrectedFileCleaner {
 				);
 				count++;
 			}
-			for await (const link of this.#proveLinks(files, links)) {
-				const isRemoved = await formerNames.remove(link);
-				if (isRemoved === undefined) return count;
-				count += Number(isRemoved);
-			}
+			const healed = await healedFiles.list();
+			if (healed.linked.length > 0)
+				for await (const isRemoved of formerNames.removeLinks(
+					files,
+					healed.linked,
+					healedFiles.findDirectories,
+				)) {
+					if (isRemoved === undefined) return count;
+					count += Number(isRemoved);
+				}
+			await healed.forget();
 			const isReplicated = ({timeMs}: {readonly timeMs: number}): boolean =>
 				timeMs < Date.now() - REPLICATED_AFTER_MS;
 			this.#removals.forget(removals.filter(isReplicated));
-			this.#links.forget(links.filter(isReplicated));
 			for (const rename of renames.filter(isReplicated)) this.#settled.add(rename);
 		} catch (error) {
 			node.ports.log(`heal: cannot check for resurrected files: ${describeError(error)}`);
 		}
 		return count;
-	}
-
-	/**
-	 * Yields the removed links that a heal of the local brick has missed. Each proof examines every record, so a larger
-	 * batch would block the event loop.
-	 */
-	async *#proveLinks(files: JournalFiles, links: readonly RemovedLink[]): AsyncGenerator<Suspect> {
-		const {formerNames, anonymousLinks} = this.#options;
-		const healed = links.filter(({ino}) => anonymousLinks.hasSeen(ino));
-		for (let i = 0; i < healed.length; i += BATCH_SIZE)
-			yield* await formerNames.prove(files, await findPresentLinks(files, healed.slice(i, i + BATCH_SIZE)));
 	}
 
 	/** Restores the users' files that an interrupted removal on any node has left hidden. Returns their number. */

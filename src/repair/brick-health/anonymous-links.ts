@@ -12,12 +12,6 @@ import {times} from '../../system/times.ts';
 import {type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type Activity, QUIET_INTERVAL_MS} from '../activity.ts';
 
-/** Maximum number of files remembered; the oldest are evicted. */
-const FILES_MAX = 8192;
-
-/** GlusterFS uses the second half of a gfid as the inode number (`gfid_to_ino`). */
-const toIno = (gfid: string): string => gfid.replaceAll('-', '').slice(-16).toLowerCase();
-
 /** The first heal that needs the directory creates it, and the self-heal daemon removes its entries at any time. */
 const ignoreMissing = (error: unknown): undefined => {
 	if (!hasErrorCode(error, 'ENOENT')) throw error;
@@ -27,32 +21,37 @@ const ignoreMissing = (error: unknown): undefined => {
  * Renames each link to its gfid in upper case, which the self-heal daemon still parses and cleans up. The link cannot
  * be removed here, because the heal may not have created the file's new name yet.
  */
-const renameLinks = async (directory: string, onLink: (ino: string) => void): Promise<void> => {
-	for (const entry of await readdir(directory, {withFileTypes: true})) {
-		const [from, to] = [join(directory, entry.name), join(directory, entry.name.toUpperCase())];
-		// AFR moves a directory from here to its new place, by this name.
-		if (entry.isDirectory()) continue;
-		onLink(toIno(entry.name));
-		if (from === to) continue;
+const renameLinks = async (directory: string, onLink: (gfid: string) => Promise<void>): Promise<void> => {
+	// AFR moves a directory from here to its new place, by its name.
+	const gfids = (await readdir(directory, {withFileTypes: true}))
+		.filter(entry => !entry.isDirectory() && entry.name !== entry.name.toUpperCase())
+		.map(({name}) => name);
+	for (const gfid of gfids) {
+		const [from, to] = [join(directory, gfid), join(directory, gfid.toUpperCase())];
 		// This rename also does nothing if the file has both names.
 		await rename(from, to)
 			.then(async () => unlink(from))
 			.catch(ignoreMissing);
 	}
+	for (const gfid of gfids) await onLink(gfid);
 };
 
 /** Frees the name of each link in the anonymous inode directory as soon as a heal has used it. */
 export class AnonymousLinkRenamer {
 	readonly #getDirectory: () => string | undefined;
 	readonly #watchers: FSWatcher[] = [];
-	readonly #seen = new Set<string>();
+	readonly #onLink: (gfid: string) => Promise<void>;
 	readonly #directoryChanged = new TaskEvent();
 	readonly #entryChanged = new TaskEvent();
 	#isClosed = false;
 
-	/** @param getDirectory Returns the directory's path, which need not exist; undefined if this node has no brick. */
-	constructor(getDirectory: () => string | undefined) {
+	/**
+	 * @param getDirectory Returns the directory's path, which need not exist; undefined if this node has no brick.
+	 * @param onLink Called for each link after it is renamed.
+	 */
+	constructor(getDirectory: () => string | undefined, onLink: (gfid: string) => Promise<void>) {
 		this.#getDirectory = getDirectory;
+		this.#onLink = onLink;
 	}
 
 	/**
@@ -83,17 +82,9 @@ export class AnonymousLinkRenamer {
 		this.#unwatch();
 	}
 
-	/**
-	 * Whether a heal has removed a name of this file from the local brick, and so may have missed another one.
-	 * @param ino 16 hexadecimal digits.
-	 */
-	hasSeen(ino: string): boolean {
-		return this.#seen.has(ino);
-	}
-
 	async #rename(): Promise<void> {
 		const directory = this.#getDirectory();
-		if (directory !== undefined) await renameLinks(directory, ino => this.#remember(ino));
+		if (directory !== undefined) await renameLinks(directory, this.#onLink);
 	}
 
 	async #watch(): Promise<void> {
@@ -110,10 +101,6 @@ export class AnonymousLinkRenamer {
 			if (name === basename(directory)) this.#directoryChanged.emit();
 		});
 		add(directory, this.#entryChanged.emit);
-	}
-
-	#remember(ino: string): void {
-		if (this.#seen.add(ino).size > FILES_MAX) this.#seen.delete(this.#seen.keys().next().value!);
 	}
 
 	#unwatch(): void {

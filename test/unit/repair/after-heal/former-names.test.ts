@@ -136,10 +136,16 @@ test('retains a link that serves as a lock, although its last record is a remova
 			after: null,
 			inodes: [ino, DIRECTORY, null],
 		});
-	const {files, remover} = await setUp([unlink(1), change(2, 'link', 'd/b', 'd/a'), unlink(3)]);
-	const from = {path: assumeBytePath('d/a'), directory: DIRECTORY};
-	const seenAfter = [1, 3].map(minute => ({ino, from, to: from, unlinkedAtMs: minute * 60_000}));
-	t.deepEqual(await remover.prove(files, seenAfter), seenAfter.slice(1));
+	const isLinkRemoved = async (late: readonly Buffer[]): Promise<boolean> => {
+		const {files, remover} = await setUp([], [unlink(1)], late);
+		const findDirectories = async () => Promise.resolve(new Map([[DIRECTORY, assumeBytePath('d')]]));
+		for await (const isDone of remover.removeLinks(files, [ino], findDirectories)) t.true(isDone);
+		return !files.states_.has('d/a');
+	};
+	t.true(await isLinkRemoved([]));
+	t.false(
+		await isLinkRemoved([change(2, 'link', 'd/b', 'd/a', {inodes: [ino, null, DIRECTORY]}), unlink(3)]),
+	);
 });
 
 test('reads the journals only once for a legitimate link', async t => {

@@ -4,12 +4,14 @@ import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {
 	encodeFrames,
 	encodeRecord,
+	encodeSeen,
 	getJournalDirectory,
 	type JournalRecord,
 } from '../../../../src/store/journal/format.ts';
 import {type Journal} from '../../../../src/store/journal/journal.ts';
 import {Errno} from '../../../../src/system/posix/errno.ts';
 import {FormerNameRemover} from '../../../../src/repair/after-heal/former-names.ts';
+import {toBytePath} from '../../../../src/system/util/byte-path.ts';
 import {realClock} from '../../../../src/system/util/wait.ts';
 import {ResurrectedFileCleaner} from '../../../../src/repair/after-heal/resurrected-files.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../../support/memory-journal.ts';
@@ -21,22 +23,37 @@ const DIRECTORY = makeFileState({ino: '0000000000000001', mode: 0o40755});
 const named = (operation: 'rename' | 'link', path: string, to: string) =>
 	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
 
+const {ino: INO} = makeFileState();
+/** A directory that is now at `moved`. */
+const MOVED = makeFileState({ino: '00000000000000cc', mode: 0o40755});
+
+const listHealed = (linked: readonly string[]) => ({
+	list: async () => Promise.resolve({linked, forget: async () => Promise.resolve()}),
+	findDirectories: async () =>
+		Promise.resolve(
+			new Map([
+				[DIRECTORY.ino, toBytePath(Buffer.from(''))],
+				[MOVED.ino, toBytePath(Buffer.from('moved'))],
+			]),
+		),
+});
+
 /**
  * Runs the cleaner and returns the names that remain.
  * @param names Hard links to one file.
- * @param journals The journals of two nodes, in reading order.
+ * @param journals The journals of two nodes, in reading order. A Buffer is another entry than a record.
  * @param meanwhile Records that arrive while the journals are being read.
  * @param isHealed Whether a heal has removed a name of the file from the local brick.
  */
 const runCleaner = async (
 	names: readonly string[],
-	journals: readonly JournalRecord[][],
+	journals: ReadonlyArray<ReadonlyArray<JournalRecord | Buffer>>,
 	meanwhile: readonly JournalRecord[] = [],
-	isHealed = true,
+	isHealed = false,
 ): Promise<string[]> => {
 	const news = [[], meanwhile];
 	const files = new MemoryJournal();
-	files.states_.set('', DIRECTORY);
+	files.states_.set('', DIRECTORY).set('moved', MOVED);
 	for (const name of names) files.states_.set(name, makeFileState());
 	await files.mkdir('.hekafs/journal');
 	const journal: Pick<Journal, 'catchUp' | 'files' | 'writing'> = {
@@ -58,17 +75,19 @@ const runCleaner = async (
 		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as ControllerState,
 		journal,
 		formerNames,
-		anonymousLinks: {hasSeen: () => isHealed},
+		healedFiles: listHealed(isHealed ? [INO] : []),
 	});
-	for (const [i, records] of journals.entries()) {
+	for (const [i, entries] of journals.entries()) {
+		const records = entries.filter((entry): entry is JournalRecord => !Buffer.isBuffer(entry));
+		const payloads = entries.map(entry => (Buffer.isBuffer(entry) ? entry : encodeRecord(entry)));
 		const directory = getJournalDirectory(uuidOf(i + 1));
 		await files.mkdir(directory);
-		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(records.map(encodeRecord)));
+		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(payloads));
 		cleaner.trackRecords(records);
 		formerNames.trackRecords(records);
 	}
 	const count = await cleaner.remove(setOf(1, [1]));
-	const remaining = [...files.states_.keys()].filter(name => name !== '');
+	const remaining = [...files.states_.keys()].filter(name => name !== '' && name !== 'moved');
 	return count === names.length - remaining.length ? remaining : ['a wrong count'];
 };
 
@@ -99,7 +118,6 @@ test('retains a name reused through a directory rename: mv site/a site.new/, mv 
 	t.deepEqual(await runCleaner(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
 });
 
-const {ino: INO} = makeFileState();
 const OTHER = makeFileState({ino: '00000000000000dd'});
 const RENAMED = at(2, {...named('rename', 'a', 'b'), inodes: [null, DIRECTORY.ino, DIRECTORY.ino]});
 const REPLACED = at(3, {
@@ -117,7 +135,7 @@ test('removes a former name after the file was replaced or removed at its new na
 
 test('retains the only name of a file unless the journals prove that the file was deleted', async t => {
 	const rewritten = at(4, {path: Buffer.from('a'), inodes: [INO, null, null]});
-	const linked = at(4, {...named('link', 'a', 'b'), inodes: [INO, null, null]});
+	const relinked = at(4, {...named('link', 'a', 'b'), inodes: [INO, null, null]});
 	for (const [title, journal] of Object.entries({
 		'the new name is lost': [RENAMED],
 		'another file was replaced': [RENAMED, {...REPLACED, replaced: OTHER.ino}],
@@ -130,7 +148,7 @@ test('retains the only name of a file unless the journals prove that the file wa
 		'the rename moved another file': [at(1, {}), {...RENAMED, after: OTHER}, REPLACED],
 		'a write has no record yet': [{...RENAMED, after: makeFileState({size: 1})}, REPLACED],
 		'the former name has new content': [RENAMED, REPLACED, rewritten],
-		'the replaced name was a link': [RENAMED, linked, {...REPLACED, counter: 5}],
+		'the replaced name was a link': [RENAMED, relinked, {...REPLACED, counter: 5}],
 	}))
 		t.deepEqual(await runCleaner(['a'], [journal]), ['a'], title);
 });
@@ -147,11 +165,44 @@ test('removes a resurrected file unless a user has changed it since', async t =>
 const unlinked = (timeMs: number, path: string, directory = DIRECTORY.ino): JournalRecord =>
 	at(timeMs, {operation: 'unlink', path: Buffer.from(path), after: null, inodes: [INO, directory, null]});
 
-test('removes resurrected hard links, except for the last link', async t => {
-	const journal = [at(1, named('link', 'f', 'a')), unlinked(2, 'a'), unlinked(3, 'b')];
-	t.deepEqual(await runCleaner(['a', 'b', 'f'], [journal]), ['f']);
-	t.deepEqual(await runCleaner(['a'], [journal]), ['a']);
-	t.deepEqual(await runCleaner(['a', 'f'], [journal], [], false), ['a', 'f'], 'without a heal');
+const linked = (timeMs: number, to: string): JournalRecord =>
+	at(timeMs, {...named('link', 'f', to), inodes: [INO, null, DIRECTORY.ino]});
+const written = (timeMs: number, path: string): JournalRecord =>
+	at(timeMs, {operation: 'write', path: Buffer.from(path), inodes: [INO, null, null]});
+const withOffset = (clockOffsetMs: number): Buffer => encodeSeen(new Map(), clockOffsetMs);
+
+/** Like `runCleaner`, after a heal has removed a name of the file. */
+const runAfterHeal = async (names: readonly string[], ...journals: Parameters<typeof runCleaner>[1]) =>
+	runCleaner(names, journals, [], true);
+
+test('removes resurrected hard links only after a heal of the file', async t => {
+	const journal = [linked(1, 'a'), unlinked(2, 'a'), unlinked(3, 'b')];
+	t.deepEqual(await runAfterHeal(['a', 'b', 'f'], journal), ['f']);
+	t.deepEqual(await runCleaner(['a', 'f'], [journal]), ['a', 'f']);
+});
+
+test('removes a resurrected hard link whatever has happened to the file and its directory', async t => {
+	const removal = unlinked(5, 'a');
+	const cases: Record<string, Parameters<typeof runCleaner>[1]> = {
+		'another node has just linked it': [
+			[withOffset(0), linked(4, 'a')],
+			[withOffset(0), removal],
+		],
+		'that node has a clock that is ahead': [
+			[withOffset(-90_000), linked(90_004, 'a')],
+			[withOffset(0), removal],
+		],
+		'the file was written at its other name': [[removal, written(6, 'f')]],
+		'another file has had the name': [
+			[removal, {...linked(6, 'a'), inodes: [OTHER.ino, null, DIRECTORY.ino]}],
+		],
+		'the name was renamed twice': [[RENAMED, at(6, {...RENAMED, ...named('rename', 'b', 'c'), counter: 6})]],
+	};
+	for (const [title, journals] of Object.entries(cases))
+		t.deepEqual(await runAfterHeal(['a', 'f'], ...journals), ['f'], title);
+	t.deepEqual(await runAfterHeal(['moved/a', 'f'], [unlinked(2, 'old/a', MOVED.ino)]), ['f']);
+	t.deepEqual(await runAfterHeal(['a'], [removal, unlinked(6, 'f')]), [], 'the other name was removed');
+	t.deepEqual(await runAfterHeal(['a'], [RENAMED]), ['a'], 'a rename does not delete a file');
 });
 
 test('removes the resurrected hard links that a transaction had removed', async t => {
@@ -172,19 +223,34 @@ test('removes the resurrected hard links that a transaction had removed', async 
 			transaction,
 		}),
 	);
-	t.deepEqual(await runCleaner(['a', 'b', 'f'], [journal]), ['f']);
+	t.deepEqual(await runAfterHeal(['a', 'b', 'f'], journal), ['f']);
 });
 
 test('retains a removed hard link that a user may have created again', async t => {
-	const linked = at(3, named('link', 'f', 'a'));
+	const hasSeenRemoval = encodeSeen(new Map([[uuidOf(2), 4]]), 0);
 	for (const [title, journals] of Object.entries({
-		'a later write': [[unlinked(2, 'a'), at(3, {operation: 'write', inodes: [INO, null, null]})]],
-		'a later link': [[unlinked(2, 'a'), linked]],
-		'a link by a node whose clock is behind': [[linked], [unlinked(4, 'a')]],
+		'a later write to the name': [[unlinked(2, 'a'), written(3, 'a')]],
+		'a later link': [[unlinked(2, 'a'), linked(3, 'a')]],
+		'a later link that may have failed': [
+			[unlinked(2, 'a'), {...linked(3, 'a'), errno: Math.abs(Errno.ENOTCONN)}],
+		],
+		'a later link without a path': [[unlinked(2, 'a'), {...linked(3, 'a'), to: null}]],
+		'a later rename of an unknown file': [
+			[unlinked(1, 'a'), {...RENAMED, ...named('rename', 'c', 'a'), after: null}],
+		],
+		'a link by a node whose clock is behind': [
+			[withOffset(2), linked(3, 'a')],
+			[withOffset(0), unlinked(4, 'a')],
+		],
+		'a link by a node that has seen the removal': [
+			[hasSeenRemoval, linked(3, 'a')],
+			[withOffset(0), unlinked(4, 'a')],
+		],
+		'a link by version 0.4.0': [[linked(3, 'a')], [withOffset(0), unlinked(4, 'a')]],
 		'a removal in another directory': [[unlinked(2, 'a', OTHER.ino)]],
 		'a failed removal': [[{...unlinked(2, 'a'), errno: Math.abs(Errno.ENOTCONN)}]],
 	}))
-		t.deepEqual(await runCleaner(['a', 'f'], journals), ['a', 'f'], title);
+		t.deepEqual(await runAfterHeal(['a', 'f'], ...journals), ['a', 'f'], title);
 });
 
 test('completes interrupted removals on a config server, and counts the restored files', async t => {
@@ -201,7 +267,7 @@ test('completes interrupted removals on a config server, and counts the restored
 		node: {self: uuidOf(1), ports: {log}} as unknown as ControllerState,
 		journal,
 		formerNames: new FormerNameRemover({journal, clock: realClock, log, publish: journal.catchUp}),
-		anonymousLinks: {hasSeen: () => false},
+		healedFiles: listHealed([]),
 	});
 	t.is(await cleaner.remove(setOf(1, [1])), 1);
 	t.is(await cleaner.remove(setOf(1, [2])), 0);

@@ -54,5 +54,5 @@ test('with pruned records, trusts a removal seen while following but not an olde
 	const journals = [[A, [removed(2)]], [B, cut]] as const; // oxfmt-ignore
 	t.true(isGone(ino, journals, {followedSinceMs: 1}));
 	t.false(isGone(ino, journals, {followedSinceMs: 3}));
-	t.true(isGone(ino, [[A, [removed(2)]], [B, cut.slice(1)]], {followedSinceMs: 3})); // oxfmt-ignore
+	t.true(isGone(ino, [[A, [removed(2)]], [B, cut.slice(2)]], {followedSinceMs: 3})); // oxfmt-ignore
 });

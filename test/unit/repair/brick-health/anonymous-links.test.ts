@@ -14,18 +14,22 @@ const startRenamer = (t: ExecutionContext) => {
 	const directory = join(brick, 'anonymous');
 	const logged: string[] = [];
 	const tasks = new TaskRunner(systemClock, text => logged.push(text));
-	const renamer = new AnonymousLinkRenamer(() => directory);
+	const reported: string[] = [];
+	const renamer = new AnonymousLinkRenamer(
+		() => directory,
+		async gfid => Promise.resolve(void reported.push(gfid)),
+	);
 	renamer.start(tasks, new Activity({isIdle: false, ports: systemClock}));
 	t.teardown(async () => {
 		renamer.close();
 		await tasks.stop();
 		fs.rmSync(brick, {recursive: true});
 	});
-	return {brick, directory, logged, renamer};
+	return {brick, directory, logged, reported};
 };
 
 test('lets a heal remove every name of a file, and retains one link and all directories', async t => {
-	const {brick, directory, logged} = startRenamer(t);
+	const {brick, directory, logged, reported} = startRenamer(t);
 	fs.mkdirSync(join(directory, 'dir-gfid'), {recursive: true});
 	fs.writeFileSync(join(brick, 'a'), 'content');
 	for (const name of ['b', 'c']) fs.linkSync(join(brick, 'a'), join(brick, name));
@@ -36,15 +40,9 @@ test('lets a heal remove every name of a file, and retains one link and all dire
 	t.deepEqual(fs.readdirSync(brick), ['anonymous']);
 	t.deepEqual(fs.readdirSync(directory).sort(), ['GFID', 'dir-gfid']);
 	t.is(fs.readFileSync(join(directory, 'GFID'), 'utf8'), 'content');
+	await until('each link is reported', () => reported.length === 3);
+	t.deepEqual(reported, ['gfid', 'gfid', 'gfid']);
 	t.deepEqual(logged, []);
-});
-
-test('reports the inode number of a link that an earlier hekafsd has renamed', async t => {
-	const {directory, renamer} = startRenamer(t);
-	fs.mkdirSync(directory);
-	fs.writeFileSync(join(directory, '5C409EA4-E1FD-40F8-84C6-68D11D5F1978'), '');
-	await until('the link is seen', () => renamer.hasSeen('84c668d11d5f1978'));
-	t.false(renamer.hasSeen('5c409ea4e1fd40f8'));
 });
 
 test('logs an error, and continues in a brick directory that was replaced', async t => {
