@@ -16,6 +16,8 @@ tests:
       - {series: 'hekafs_servers{instance="single:8080"}', values: '1x60'}
       - {series: 'hekafs_servers_up{instance="single:8080"}', values: '1x60'}
       - {series: 'hekafs_brick_running{instance="h1:8080"}', values: '1x60'}
+      - {series: 'hekafs_quota_used_bytes{instance="h1:8080"}', values: '89x60'}
+      - {series: 'hekafs_quota_limit_bytes{instance="h1:8080"}', values: '100x60'}
       # A server returns and is healed within ten minutes.
       - {series: 'hekafs_heals_pending{instance="h1:8080"}', values: '0x10 5x20 0x30'}
       - {series: 'hekafs_split_brain{instance="h1:8080"}', values: '-1x10 0x50'}
@@ -53,6 +55,8 @@ tests:
       - {series: 'hekafs_servers{instance="h1:8080"}', values: '3x60'}
       - {series: 'hekafs_servers_up{instance="h1:8080"}', values: '2x60'}
       - {series: 'hekafs_brick_running{instance="h1:8080"}', values: '0x60'}
+      - {series: 'hekafs_quota_used_bytes{instance="h1:8080"}', values: '0x10 90x50'}
+      - {series: 'hekafs_quota_limit_bytes{instance="h1:8080"}', values: '100x60'}
       - {series: 'hekafs_reason{instance="h1:8080", code="mirror-incomplete"}', values: '1x60'}
       - {
           series: 'hekafs_operation_duration_seconds_bucket{instance="h1:8080", kind="write", le="1"}',
@@ -89,6 +93,7 @@ tests:
           - {labels: '{alertname="HekafsQuorumAtRisk"}', value: 1}
           - {labels: '{alertname="HekafsBrickDown"}', value: 1}
           - {labels: '{alertname="HekafsMirrorIncomplete"}', value: 1}
+          - {labels: '{alertname="HekafsTreeNearQuota"}', value: 1}
           - {labels: '{alertname="HekafsSlowWrites"}', value: 1}
           - {labels: '{alertname="HekafsNodeBehind"}', value: 1}
 

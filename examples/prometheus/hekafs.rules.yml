@@ -71,6 +71,12 @@ groups:
         annotations:
           summary: 'the disk of the brick on {{ $labels.instance }} is low on space or inodes'
           description: 'See docs/guides/TROUBLESHOOTING.md, "A full disk"'
+      - alert: HekafsTreeNearQuota
+        expr: hekafs_quota_used_bytes / hekafs_quota_limit_bytes >= 0.9
+        labels: {severity: warning}
+        annotations:
+          summary: 'the tree uses {{ $value | humanizePercentage }} of the quota on {{ $labels.instance }}'
+          description: 'See docs/guides/TROUBLESHOOTING.md, "A full quota"'
       - alert: HekafsReadingMirror
         expr: hekafs_mirror_age_seconds > 300 and hekafs_mirror_serving == 1
         labels: {severity: warning}

@@ -16,7 +16,6 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = [...LAB, 'gluster'] as const;
 /** h4 is a client, which learns of full disks only from the servers' reports. */
 const getCluster = sharedCluster(4, 3, {beforeStart: mountExt4Disk});
-const withSmallMirror = sharedCluster(4, 3, {beforeStart: mountExt4Disk, env: {HEKAFS_MIRROR_LIMIT: '8'}});
 
 soakTest(NEEDS, 'warns of a disk that is low on space, and stays healthy', async t => {
 	const cluster = await getCluster(t);
@@ -64,7 +63,7 @@ nativeTest(NEEDS, 'accepts writes with one nearly full server, and only removals
 });
 
 soakTest(NEEDS, 'stops a bulk writer before it fills the disks, so that its file can be removed', async t => {
-	const cluster = await withSmallMirror(t);
+	const cluster = await getCluster(t);
 	const [servers, h4] = [cluster.lab.hosts.slice(0, 3), cluster.host(4)];
 	for (const host of servers) await leaveFreeSpace(host, 95);
 	const {stderr} = await h4.exec(['dd', 'if=/dev/zero', `of=${ROOT}/bulk`, 'bs=1M', 'count=200']);
@@ -77,7 +76,7 @@ soakTest(NEEDS, 'stops a bulk writer before it fills the disks, so that its file
 });
 
 soakTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
-	const cluster = await withSmallMirror(t);
+	const cluster = await getCluster(t);
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];
 	// The mirror's copy of an earlier test's file would otherwise be removed later, and make room for this one.
 	const listLarge = `ls ${ROOT} >/dev/null; find /var/lib/hekafs/copy -type f -size +1M; sync -f /var/lib/hekafs`;
@@ -85,6 +84,8 @@ soakTest(NEEDS, 'does not mirror a large file that would almost fill the disk', 
 	await leaveFreeSpace(h4, 24);
 	await h1.run(['truncate', '-s', '4M', `${ROOT}/large`]);
 	await waitForReason([h4], /^mirror-incomplete\t.*ENOSPC/);
+	t.is(await h4.shell(`cd ${ROOT} && echo written >small && cat small`), 'written\n');
+	t.is((await fetchStatus(h4)).quota?.usedBytes, null);
 	await freeDiskSpace(h4);
 	await t.notThrowsAsync(waitForSentinel(h4, 'healthy', true));
 });

@@ -5,6 +5,7 @@ import path from 'node:path';
 import test from 'ava';
 import {createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower} from '../../src/store/mirror/follower.ts';
+import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {systemClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../src/system/util/tasks.ts';
 import {eventually} from '../support/child.ts';
@@ -22,7 +23,7 @@ test.serial('a call that hangs in one mount does not keep the follower from the 
 		const follower = new MirrorFollower({
 			tasks: new TaskRunner(systemClock, text => t.fail(text)),
 			directory: path.join(scratch, 'copy'),
-			limitBytes: 1 << 20,
+			quota: new TreeQuota(),
 			scanEveryMs: 1000,
 			ring: createDirtyQueueBuffer(),
 			isHealed: () => true,

@@ -114,7 +114,7 @@ PY`,
 	],
 	[
 		'statfs',
-		`test $(stat -f -c %S $M) = $(stat -f -c %S $B); test $(stat -f -c %b $M) = $(stat -f -c %b $B)`,
+		`test $(stat -f -c %S $M) = $(stat -f -c %S $B); test $(stat -f -c %b $M) -le $(stat -f -c %b $B)`,
 	],
 	[
 		'names with newlines and invalid UTF-8',

@@ -16,7 +16,7 @@ testOverEachBacking('files behave as on the backing filesystem', async (t, {ok},
 	const runCases = async (directory: string, names: readonly string[] = []): Promise<PosixResults> =>
 		JSON.parse(
 			await ok(
-				`mkdir ${directory}; python3 ${POSIX_CASES_PROGRAM} ${directory} ${names.map(name => `"${name}"`).join(' ')}`,
+				`mkdir ${directory}; BACKING=${kind} python3 ${POSIX_CASES_PROGRAM} ${directory} ${names.map(name => `"${name}"`).join(' ')}`,
 				CASES_TIMEOUT_MS,
 			),
 		) as PosixResults;

@@ -33,7 +33,7 @@ const SUITES: Readonly<Record<string, readonly string[]>> = {
 		'cluster/hung-mount',
 	],
 	'three servers, reads': ['cluster/scopes', 'cluster/locked-updates', 'cluster/markers', 'cluster/watchers'],
-	'three servers, writes': ['overlay/two-nodes', 'cluster/no-quorum'],
+	'three servers, writes': ['overlay/two-nodes', 'cluster/quota', 'cluster/no-quorum'],
 	'three servers, commits': ['crash/commit', 'cluster/apply'],
 	'three servers, repairs': [
 		'repair/purge',

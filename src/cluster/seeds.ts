@@ -38,7 +38,8 @@ export const createSeedDownload =
 		while (sources.length > 0) {
 			const {uuid, hostname} = sources.splice(Math.floor(Math.random() * sources.length), 1)[0]!.node;
 			try {
-				await client.download(uuid, '/v1/peer/mirror', request, {file, signal});
+				const body = {...request, limitBytes: Number.MAX_SAFE_INTEGER};
+				await client.download(uuid, '/v1/peer/mirror', body, {file, signal});
 				log(`received the mirror from ${hostname}`);
 				return true;
 			} catch (error) {
@@ -60,11 +61,7 @@ export const createBrickReceiver = (
 	const receiver = new BrickReceiver({
 		brickDirectory: brickDir,
 		writeWaitMs,
-		// A tree that is too large to be mirrored has a problem instead of a count.
-		isWorthwhile: () =>
-			listReports().some(
-				({mirror}) => mirror !== null && (mirror.files >= SEED_MIN_FILES || mirror.problem !== null),
-			),
+		isWorthwhile: () => listReports().some(({mirror}) => (mirror?.files ?? 0) >= SEED_MIN_FILES),
 		download: async (server, request, options) => client.download(server, '/v1/peer/brick', request, options),
 		install: async (copy, set) => gluster.installCopy(copy, set),
 		log,

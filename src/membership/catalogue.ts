@@ -101,7 +101,7 @@ export const CATALOGUE = {
 	},
 	'quota-exceeded': {
 		reason: 'degraded',
-		help: ['The quota for a brick or state directory is exceeded.', 'Raise the quota, or remove files.'],
+		help: ['The disk quota for a brick or state directory is exceeded.', 'Raise the quota, or remove files.'],
 	},
 	'disk-failing': {
 		reason: 'degraded',
@@ -454,8 +454,8 @@ export const CATALOGUE = {
 	'mirror-incomplete': {
 		reason: 'degraded',
 		help: [
-			'The mirror exceeds its limit, or the disk is full.',
-			'Remove the largest files, which the reason names, or raise `--mirror-limit`; or free space.',
+			"The mirror's disk is full or failing. The node reads and writes through the servers.",
+			'Free space on the disk of the state directory, or repair it.',
 		],
 	},
 	starting: {reason: 'refusing', help: ['`hekafsd` is starting.', 'Wait.']},

@@ -394,8 +394,8 @@ export const reasonFor = {
 	mirrorIncomplete: (problem: string) =>
 		reason(
 			'mirror-incomplete',
-			`this node's mirror, which serves reads without quorum, is out of date: ${problem}`,
-			'If the disk is full, free space on it. If the tree is too large, remove files or raise --mirror-limit. As root, `hfs_config status` on this node names the largest files.',
+			`this node's mirror is out of date: ${problem}`,
+			'Free space on that disk, or repair it (see `df -h` and `dmesg`). Until then, this node reads and writes through the config servers, has only outdated files without quorum, and applies the quota only to single files.',
 		),
 	peerUnreachable: (node: string, problem: string) =>
 		reason(

@@ -8,28 +8,22 @@ const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n
 const sanitizeField = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
 
 /**
- * Returns the reasons, with the files added to `mirror-incomplete` and `write-reverted`. The reasons in the report
+ * Returns the reasons, with the files added to `write-reverted`. The reasons in the report
  * itself name no files, because they are logged and sent to any HTTP client.
- * @param audience For `users`, only files in directories that everyone may list are named.
+ * @param audience For `users`, only files that everyone may read are named.
  */
 export const detailReasons = (
-	{reasons, mirror, history}: StatusReport,
+	{reasons, history}: StatusReport,
 	audience: 'root' | 'users',
 ): readonly Reason[] => {
-	const files = (mirror?.largest ?? []).map(
-		({path, bytes, isListable}) =>
-			`${isListable || audience === 'root' ? path : 'a file in a restricted directory'} (${(bytes / 2 ** 20).toFixed(1)} MiB)`,
-	);
 	const commands = (history?.reverted ?? []).flatMap(({command, isPublic}) =>
 		isPublic || audience === 'root' ? [command] : [],
 	);
-	return reasons.map(reason => {
-		if (reason.code === 'mirror-incomplete' && files.length > 0)
-			return {...reason, text: `${reason.text}; largest: ${files.join(', ')}`};
-		if (reason.code === 'write-reverted' && commands.length > 0)
-			return {...reason, remedy: `${reason.remedy} To restore, run: ${commands.join('; ')}`};
-		return reason;
-	});
+	return reasons.map(reason =>
+		reason.code === 'write-reverted' && commands.length > 0
+			? {...reason, remedy: `${reason.remedy} To restore, run: ${commands.join('; ')}`}
+			: reason,
+	);
 };
 
 /**

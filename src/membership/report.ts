@@ -21,7 +21,7 @@ import {
 } from './schema.ts';
 import {type ScrubResult, scrubResultSchema} from './scrub-result.ts';
 import {type ServerSet} from './server-set.ts';
-import {type BrickSpace, SPACE_LEVELS} from './space.ts';
+import {type BrickSpace, type QuotaUsage, SPACE_LEVELS} from './space.ts';
 import {REASON_CODES, type ReasonCode} from './catalogue.ts';
 
 /** A member of the cluster as `gluster peer status` shows it. */
@@ -59,13 +59,6 @@ interface MirrorReport {
 	readonly lookMs: number;
 	/** Why the mirror is not being updated. */
 	readonly problem: string | null;
-	/**
-	 * The largest files while the tree exceeds the limit; absent from the public report. `isListable`: every local user
-	 * may see the path.
-	 */
-	readonly largest?:
-		| ReadonlyArray<{readonly path: string; readonly bytes: number; readonly isListable: boolean}>
-		| undefined;
 }
 
 export interface PluginsReport {
@@ -164,6 +157,8 @@ export interface StatusReport {
 	readonly brick: {readonly running: boolean; readonly port: number; readonly epoch: Epoch | null} | null;
 	/** The free space on the brick's disk; absent without a brick. */
 	readonly space?: BrickSpace | undefined;
+	/** Absent with the local backend. */
+	readonly quota?: QuotaUsage | undefined;
 	readonly gate: {readonly state: GateState; readonly generation: Generation; readonly since: string};
 	readonly verdict: 'agreed' | 'disagreed' | 'unknown';
 	readonly health: 'healthy' | 'degraded' | 'refusing';
@@ -189,7 +184,6 @@ export interface StatusReport {
 /** Removes the only names of users' files that a report contains outside `plugins`. */
 export const withoutFileNames = (report: StatusReport): StatusReport => ({
 	...report,
-	...(report.mirror?.largest && {mirror: {...report.mirror, largest: undefined}}),
 	...(report.writers && {writers: undefined}),
 	...(report.history?.reverted && {history: {...report.history, reverted: undefined}}),
 });
@@ -297,15 +291,6 @@ const mirrorSchema = z.object({
 	unreadable: count,
 	lookMs: count,
 	problem: text(MAX_REASON_LENGTH).nullable(),
-	largest: z
-		.array(
-			z.object({
-				path: shortenedText,
-				bytes: z.number(),
-				isListable: z.boolean(),
-			}),
-		)
-		.optional(),
 });
 
 const hookSchema = z.object({
@@ -354,6 +339,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 		serving: z.boolean(),
 		brick: z.object({running: z.boolean(), port: portSchema, epoch: epochSchema.nullable()}).nullable(),
 		space: z.object({level: z.enum(SPACE_LEVELS), freeBytes: count, freeInodes: count.nullable()}).optional(),
+		quota: z.object({usedBytes: count.nullable(), limitBytes: count}).optional(),
 		gate: z.object({
 			state: z.enum(['refusing', 'switching', 'open']),
 			generation: count.transform(n => n as Generation),

@@ -1,4 +1,4 @@
-/** Classifies the free space on a brick's disk (ADR-0089). Pure. */
+/** Classifies the free space on a brick's disk, and describes the usage of the tree's quota (ADR-0089). Pure. */
 
 /** `low`: a warning only. `full`: the disk is within the reserve, and does not count towards the quorum for new data. */
 export const SPACE_LEVELS = ['ok', 'low', 'full'] as const;
@@ -68,3 +68,18 @@ export const classifySpace = (disk: DiskStatistics, previous?: BrickSpace): Bric
 /** Formats the free space, as in `90 MiB and 1200 inodes free`. */
 export const describeSpace = ({freeBytes, freeInodes}: BrickSpace): string =>
 	`${Math.floor(freeBytes / MIB)} MiB${freeInodes === null ? '' : ` and ${freeInodes} inodes`} free`;
+
+/** The size of the tree as one node counts it, and that node's `--mirror-limit`. */
+export interface QuotaUsage {
+	/** Null while the node has no working mirror. */
+	readonly usedBytes: number | null;
+	readonly limitBytes: number;
+}
+
+export const QUOTA_REMEDY = 'Remove or shrink files, or raise mirror-limit on all nodes.';
+
+/** Formats the usage, as in `1.5 of 256 MiB used`. */
+export const describeQuota = ({usedBytes, limitBytes}: QuotaUsage): string =>
+	usedBytes === null
+		? `${limitBytes / MIB} MiB, usage unknown`
+		: `${(usedBytes / MIB).toFixed(1)} of ${limitBytes / MIB} MiB used`;

@@ -1,5 +1,6 @@
 /** State and reply builders shared by the FUSE operations of one worker thread. */
 import {type DirtyQueue} from '../store/mirror/dirty-queue.ts';
+import {getSize} from '../store/mirror/record.ts';
 import {type AttrReply, type Caller, type Entry} from '../fuse/filesystem.ts';
 import {Errno, isErrno} from '../system/posix/errno.ts';
 import {type StatxSummary, STATX, STATX_SIZE} from '../system/posix/statx.ts';
@@ -73,6 +74,8 @@ export class ThreadContext {
 	unlinkedIno = 0n;
 	/** Inode number of the file that had the new name of the last rename; 0n if there was none. */
 	replacedIno = 0n;
+	/** The size that the last opened, removed or replaced file had before that request, for the quota. */
+	formerSize = 0;
 	/** False if the last CREATE has opened a file that another node had just created. */
 	isNewFile = true;
 	/** Set by a LOOKUP that could not reach its directory, even if it reports the name as absent. */
@@ -177,13 +180,14 @@ export class ThreadContext {
 
 	/**
 	 * Call before writing to a file that was reached by name. A heal may have resurrected its former name, through which
-	 * the client means to write a new file (GLUSTER.md G20). Overwrites `statx`.
+	 * the client means to write a new file (GLUSTER.md G20). Overwrites `statx`, and sets `formerSize`.
 	 * @param fd A descriptor that was just opened by name, so that its cached link count is current.
 	 * @returns As `FormerNameRemover.checkWrite`.
 	 */
 	checkFormerNames(fd: number, location: InodeLocation): 0 | Errno {
-		if (this.#checkLinkedWrite === undefined) return 0;
 		const result = statCached(fd, this.statx);
+		this.formerSize = getSize(this.statx);
+		if (this.#checkLinkedWrite === undefined) return 0;
 		if (isErrno(result) || this.statx.readUInt32LE(STATX.nlink) <= 1) return result;
 		const path = resolvePath(this.inodes, location);
 		return path === null ? 0 : this.#checkLinkedWrite(path);

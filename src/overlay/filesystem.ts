@@ -16,7 +16,7 @@ import {withAnnouncements} from './stages/announce-changes.ts';
 import {mirrorOperations} from './stages/mirror-reads.ts';
 import {withReadSource} from './stages/read-source.ts';
 import {withRefreshedReplicas} from './stages/refresh-replicas.ts';
-import {withSpaceReserve} from './stages/space-reserve.ts';
+import {withQuota, withSpaceReserve} from './stages/space-reserve.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
 import {type LeaseChannel, LeaseClient} from './lease-client.ts';
 import {MirrorReader} from '../store/mirror/reader.ts';
@@ -123,6 +123,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withXattrNames(next),
 		// Refuse new data while the servers' disks are full.
 		next => withSpaceReserve(next, {gate, isCluster: () => root.isFuse, isResent: guard.isResent, pause}),
+		// Refuse growth beyond the quota. Content that the next stage commits or restores has been admitted already.
+		next => withQuota(next, ctx, tables),
 		// Hold back new content until the validators accept it.
 		next => withOptionalValidation(next, options, ctx),
 		// Delay changes while a backup takes its snapshot.

@@ -14,6 +14,7 @@ import {type WritingHandles} from '../store/history/open-files.ts';
 import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
+import {type TreeQuota} from '../store/mirror/quota.ts';
 import {type CallFailure} from '../membership/reasons.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {type TaskRunner} from '../system/util/tasks.ts';
@@ -193,6 +194,7 @@ export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable 
 	readonly mountRespondedMsAgo: number | undefined;
 	/** Buffer of the queue through which worker threads report changes to the mirror. */
 	readonly changed: SharedArrayBuffer;
+	readonly quota: TreeQuota;
 	/** Removes the backing filesystem: reads fail with ENOTCONN, mutations with EROFS. */
 	detach(): void;
 	/**
@@ -290,6 +292,7 @@ class MountedOverlay implements Overlay {
 	readonly layout: OverlayLayout;
 	readonly records: JournalRing;
 	readonly changed: SharedArrayBuffer;
+	readonly quota: TreeQuota;
 	readonly leases: LeaseTable;
 	readonly #recorder: JournalRecorder;
 	readonly #session: Session;
@@ -332,6 +335,7 @@ class MountedOverlay implements Overlay {
 		this.leases = parts.tables.leases;
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
+		this.quota = parts.tables.quota;
 		this.#clock = parts.clock;
 		this.#usedAtMs = parts.clock.now();
 		this.#deadlineMs = parts.deadlineMs;

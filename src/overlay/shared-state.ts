@@ -5,6 +5,7 @@ import {AnnouncementTable, createAnnouncementBuffer} from '../store/lease/announ
 import {createLeaseBuffer, LeaseTable} from '../store/lease/table.ts';
 import {GateReader} from '../membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../store/mirror/dirty-queue.ts';
+import {createQuotaBuffer, TreeQuota} from '../store/mirror/quota.ts';
 import {InodeScopes, createInodeScopeBuffer} from './tables/inode-scopes.ts';
 import {CachedPages, createPageBuffer} from './tables/cached-pages.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
@@ -55,6 +56,7 @@ export interface OverlayBuffers {
 	readonly dirtyHandles: SharedArrayBuffer;
 	/** Local changes that the mirror has yet to apply. */
 	readonly dirtyQueue: SharedArrayBuffer;
+	readonly quota: SharedArrayBuffer;
 	readonly lease: SharedArrayBuffer;
 	readonly announcements: SharedArrayBuffer;
 	readonly scopes: SharedArrayBuffer;
@@ -91,6 +93,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	writes: createWriteCountBuffer(),
 	dirtyHandles: createDirtyHandleBuffer(),
 	dirtyQueue: createDirtyQueueBuffer(),
+	quota: createQuotaBuffer(),
 	lease: createLeaseBuffer(),
 	announcements: createAnnouncementBuffer(),
 	scopes: createInodeScopeBuffer(INODES_MAX),
@@ -121,6 +124,7 @@ export interface OverlayTables {
 	readonly writes: WriteCounts;
 	readonly dirtyHandles: DirtyHandles;
 	readonly dirtyQueue: DirtyQueue;
+	readonly quota: TreeQuota;
 	readonly leases: LeaseTable;
 	readonly announcements: AnnouncementTable;
 	readonly scopes: InodeScopes;
@@ -156,6 +160,7 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		writes: new WriteCounts(state.writes),
 		dirtyHandles: new DirtyHandles(state.dirtyHandles),
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
+		quota: new TreeQuota(state.quota),
 		leases: new LeaseTable(state.lease),
 		announcements: new AnnouncementTable(state.announcements),
 		scopes: new InodeScopes(state.scopes, inodes),

@@ -155,11 +155,11 @@ export class Store {
 		const {gate, log} = node.ports;
 		this.#overlay = overlay;
 		if (settings.backend.kind !== 'gluster') return;
+		overlay.quota.setLimit(settings.mirrorLimitBytes);
 		const options: MirrorOptions = {
 			...ports,
 			directory: getMirrorDirectory(settings.state),
 			archiveDirectory: getRetiredDirectory(settings.state),
-			limitBytes: settings.mirrorLimitBytes,
 			isHealed: () => gate.isHealed,
 			onProblem: log,
 			downloadSeed,

@@ -56,6 +56,8 @@ export const ERROR_CODES = {
 	HEKAFS_CONFLICT: EXIT.refused,
 	/** A validator has rejected a file. */
 	HEKAFS_REJECTED: EXIT.refused,
+	/** A change would take the tree beyond its quota. */
+	HEKAFS_TREE_FULL: EXIT.refused,
 	HEKAFS_POPULATED: EXIT.refused,
 	HEKAFS_BUSY: EXIT.refused,
 	HEKAFS_PEER_UNREACHABLE: EXIT.failure,

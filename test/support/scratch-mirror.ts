@@ -7,6 +7,7 @@ import {type ExecutionContext} from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/store/mirror/follower.ts';
 import {PathIndex} from '../../src/store/mirror/path-index.ts';
+import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {getIno, getSize, MIRROR_TREE_NAME} from '../../src/store/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/store/mirror/scan.ts';
 import {MirrorStore} from '../../src/store/mirror/store.ts';
@@ -80,7 +81,7 @@ export class ScratchMirror {
 		const follower = new MirrorFollower({
 			tasks: this.tasks,
 			directory: this.directory,
-			limitBytes: 1 << 20,
+			quota: new TreeQuota(),
 			scanEveryMs: 3_600_000,
 			ring: this.#buffer,
 			isHealed: () => true,
@@ -99,7 +100,6 @@ export class ScratchMirror {
 		const scan = new Scan({
 			root,
 			store,
-			limitBytes: 1 << 30,
 			known: this.index,
 			canContinue: () => true,
 			isHealed: () => true,

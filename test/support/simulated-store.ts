@@ -13,6 +13,7 @@ import {Leases} from '../../src/store/lease/leases.ts';
 import {Quiescer} from '../../src/store/lease/quiesce.ts';
 import {createLeaseBuffer, LeaseTable} from '../../src/store/lease/table.ts';
 import {type WritersBinder} from '../../src/store/lease/writers-directory.ts';
+import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {BarrierWatcher} from '../../src/store/transaction/barrier-watcher.ts';
 import {type TransactionOutcome, Transactions} from '../../src/store/transaction/transactions.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
@@ -151,7 +152,7 @@ export class SimulatedStore {
 			scaleProbeInterval: (ms: number) => ms,
 		};
 		this.#tasks = node.tasks;
-		const overlay = {records: this.records, leases: table};
+		const overlay = {records: this.records, leases: table, quota: new TreeQuota()};
 		const bindWriters: WritersBinder = backing => mount.backingFor(backing.root).writers;
 		const history = {
 			clock: {now: clock.now, leadMs: 0},

@@ -9,6 +9,8 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 USER, GROUP, OTHER, MEMBER = 4101, 4201, 4102, 4202
 NOREPLACE, EXCHANGE, WHITEOUT = 1, 2, 4
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 1, 2, 16
+# The quota of a cluster limits the size of a file, and replaces the size of the filesystem.
+HAS_QUOTA = os.environ.get('BACKING') == 'GlusterFS'
 UTIME_NOW, UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 CASES = {}
 
@@ -610,13 +612,13 @@ def long_paths():
 @case
 def sizes_of_terabytes():
     fd = os.open('f', os.O_CREAT | os.O_RDWR)
-    size = 5 << 40
+    size = 5 << 20 if HAS_QUOTA else 5 << 40
     os.ftruncate(fd, size)
     # The space for GlusterFS' xattrs varies between files.
     is_sparse = os.fstat(fd).st_blocks < 100
     answers = [os.fstat(fd).st_size, is_sparse, os.pwrite(fd, b'end', size - 3), os.pread(fd, 10, size - 5)[2:].decode()]
-    answers += [os.lseek(fd, 0, os.SEEK_END), os.pread(fd, 3, 3 << 40) == b'\0\0\0', os.pread(fd, 3, size).decode()]
-    answers += [attempt(os.lseek, fd, 1 << 41, os.SEEK_DATA), attempt(os.ftruncate, fd, -1)]
+    answers += [os.lseek(fd, 0, os.SEEK_END), os.pread(fd, 3, size // 5 * 3) == b'\0\0\0', os.pread(fd, 3, size).decode()]
+    answers += [attempt(os.lseek, fd, size // 5 * 2, os.SEEK_DATA), attempt(os.ftruncate, fd, -1)]
     return answers + [attempt(os.truncate, 'f', 3), os.fstat(fd).st_size]
 
 
@@ -726,7 +728,7 @@ def a_socket():
 @case
 def statistics_of_the_filesystem():
     status = os.statvfs('.')
-    return [status.f_namemax, status.f_frsize, status.f_bsize, status.f_blocks]
+    return [status.f_namemax, status.f_frsize, status.f_bsize, HAS_QUOTA or status.f_blocks]
 
 
 def main():

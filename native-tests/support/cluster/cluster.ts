@@ -30,6 +30,7 @@ export interface Status {
 		readonly epoch: number;
 		readonly servers: ReadonlyArray<{readonly uuid: string; readonly address: string}>;
 	} | null;
+	readonly quota?: {readonly usedBytes: number | null} | undefined;
 	readonly mirror: {
 		readonly serving: boolean;
 		readonly complete?: boolean | undefined;

@@ -301,6 +301,10 @@ const CLUSTER_METRICS: readonly MetricDefinition[] = [
 ];
 
 const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
+	gauge('hekafs_quota_used_bytes', 'Size of the tree; absent without a working mirror', m =>
+		optionalSample(m.report.quota?.usedBytes),
+	),
+	gauge('hekafs_quota_limit_bytes', 'Quota of the tree', m => optionalSample(m.report.quota?.limitBytes)),
 	gauge('hekafs_mirror_serving', 'Whether reads are served from the local mirror', m =>
 		sample(Number(m.report.mirror?.serving === true)),
 	),

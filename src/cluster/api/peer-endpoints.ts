@@ -213,6 +213,7 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/mirror': {
 		kind: 'download',
 		handler: 'seeds.mirror',
+		// Only a server with version 0.4.0 reads `limitBytes`, and requires it.
 		request: z.object({filesystem: z.string(), limitBytes: z.number().nonnegative()}),
 	},
 	'/v1/peer/brick': {

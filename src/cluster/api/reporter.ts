@@ -152,7 +152,8 @@ export class Reporter {
 
 	/** Builds the current status report, including the fields that only root may see. */
 	report(): StatusReport {
-		return buildStatusReport({...this.#source, gateSince: this.#gateSince});
+		const report = buildStatusReport({...this.#source, gateSince: this.#gateSince});
+		return {...report, quota: this.#overlay()?.quota.report()};
 	}
 
 	/**

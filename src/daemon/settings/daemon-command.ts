@@ -149,7 +149,7 @@ const addDataOptions = (command: Command): Command =>
 	command
 		.option(
 			'--mirror-limit <mib>',
-			'size limit in MiB of the local mirror, which serves reads without quorum',
+			'quota in MiB for the contents of all files, which each node mirrors',
 			parseCount(1, 65_536),
 			256,
 		)

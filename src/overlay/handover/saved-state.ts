@@ -68,7 +68,7 @@ export interface HandleRecord extends Handle {
 		readonly via: number;
 		readonly ranges: ReadonlyArray<readonly [type: number, pid: number, start: string, end: string]>;
 	} | null;
-	/** Payload of a `text` or `copy` handle, in base64. */
+	/** Payload of a `text`, `copy` or `file` handle, in base64. */
 	readonly text: string | null;
 }
 
@@ -102,6 +102,7 @@ export const saveHandles = (buffers: HandleBuffers): readonly HandleRecord[] => 
 		const block = shared[at + BLOCK]!;
 		const bytes = Buffer.from(block === 0 ? [] : texts.view(block, shared[at + LENGTH]!));
 		const {via, ranges} = decodeLocks(handle.kind === 'lock' ? bytes : Buffer.alloc(0));
+		const hasText = handle.kind === 'file' ? block !== 0 : handle.kind === 'text' || handle.kind === 'copy';
 		records.push({
 			...handle,
 			owner: String(readOwner(shared, at)),
@@ -112,7 +113,7 @@ export const saveHandles = (buffers: HandleBuffers): readonly HandleRecord[] => 
 				handle.kind === 'lock'
 					? {via, ranges: ranges.map(({type, pid, start, end}) => [type, pid, String(start), String(end)])}
 					: null,
-			text: handle.kind === 'text' || handle.kind === 'copy' ? bytes.toString('base64') : null,
+			text: hasText ? bytes.toString('base64') : null,
 		});
 	}
 	return records;

@@ -16,7 +16,7 @@ const FALLOC_FL_ZERO_RANGE = 0x10;
 const MOVES_DATA = 0x08 | 0x20;
 
 /** Limit for one COPY_FILE_RANGE, so that slow servers finish within the deadline. The client requests the rest. */
-const COPY_MAX_BYTES = 4n << 20n;
+export const COPY_MAX_BYTES = 4n << 20n;
 
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 

@@ -167,13 +167,16 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	};
 
 	/**
-	 * Describes the file in `ctx.statx`, for updating the inode table and recognizing the file later.
+	 * Describes the file in `ctx.statx`, for updating the inode table and recognizing the file later. Sets
+	 * `ctx.formerSize`.
 	 * @param found Result of the stat that filled `ctx.statx`. An `isLost` error is returned unchanged.
 	 */
 	const describeFile = (found: 0 | Errno): FileAtName | Errno => {
 		if (isErrno(found) && isLost(found)) return found;
+		ctx.formerSize = 0;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
 		const isDirectory = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
+		if (!isDirectory) ctx.formerSize = Number(ctx.statx.readBigUInt64LE(STATX.size));
 		return {
 			ino: ctx.statx.readBigUInt64LE(STATX.ino),
 			nodeid: ctx.findNodeid(),

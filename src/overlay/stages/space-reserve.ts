@@ -1,11 +1,19 @@
-/** Keeps clients out of the reserve on the config servers' disks (ADR-0089). */
+/** Keeps clients out of the reserve on the config servers' disks, and the tree within its quota (ADR-0089). */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type GateReader} from '../../membership/gate.ts';
 import {RESERVE_BYTES} from '../../membership/space.ts';
+import {type TreeQuota} from '../../store/mirror/quota.ts';
+import {getSize} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
+import {RENAME} from '../../system/posix/names.ts';
+import {type ThreadContext} from '../context.ts';
+import {statCached} from '../inode-resolver.ts';
 import {opensForWriting} from '../mutating.ts';
+import {COPY_MAX_BYTES} from '../passthrough/data.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {type StagingTable} from '../tables/staging-table.ts';
 
 /** A file that is already open may grow to this size without space, so that a save in progress completes. */
 const SAVE_MAX_BYTES = 1n << 20n;
@@ -17,6 +25,8 @@ const THROTTLED_BYTES_PER_MS = 2 << 10;
 const THROTTLED_MAX_BYTES = 4 << 20;
 /** FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE (linux/falloc.h). */
 const FREES_SPACE = 0x02 | 0x08;
+/** FALLOC_FL_KEEP_SIZE. */
+const KEEP_SIZE = 0x01;
 
 /** Dependencies of `withSpaceReserve`. */
 export interface SpaceReserveParts {
@@ -83,6 +93,140 @@ export const withSpaceReserve = (
 			const copied = ops.copyFileRange(caller, from, to, length);
 			if (isNearReserve(caller, copied)) pause(copied / THROTTLED_BYTES_PER_MS);
 			return copied;
+		},
+	};
+};
+
+/** A file that a request changes, with the handle if the request has one. */
+interface ResizedFile {
+	readonly nodeid: number;
+	readonly fh?: number | undefined;
+}
+
+/**
+ * Stage that fails growth beyond the quota with EDQUOT, and shows the quota in statfs(2).
+ *
+ * The size of a save is unknown when it begins. A handle that has created or truncated its file therefore has an
+ * *allowance*, stored as its payload: it may write the file up to its former size or SAVE_MAX_BYTES, whichever is more.
+ * A full quota refuses new files, and O_TRUNC unless the allowance is no more than the truncation frees.
+ */
+export const withQuota = (
+	ops: FilesystemOps,
+	ctx: ThreadContext,
+	{quota, staging}: {readonly quota: TreeQuota; readonly staging: StagingTable},
+): FilesystemOps => {
+	const {guard, handles, reopener, statx} = ctx;
+	/** At a refusing gate, EROFS takes precedence. */
+	const isEnforced = (): boolean => quota.limitBytes !== undefined && !guard.refusing && !guard.memoryOnly;
+	const isFull = (): boolean => isEnforced() && !guard.isResent() && !quota.hasRoomFor(1);
+
+	const getAllowance = (fh: number | undefined): number =>
+		fh === undefined ? 0 : Number(handles.getPayload(fh).toString());
+	const allow = (fh: number, formerSize: number): void => {
+		const bytes = Math.max(getAllowance(fh), formerSize, Number(SAVE_MAX_BYTES));
+		handles.setPayload(fh, Buffer.from(String(bytes)));
+	};
+
+	/** Returns a file's size. With a handle, that needs no request to the servers. */
+	const readSize = (caller: Caller, {nodeid, fh}: ResizedFile): number => {
+		const staged = fh === undefined ? undefined : staging.get(fh);
+		if (staged?.hasContent === true) return staged.size;
+		const handle = fh === undefined ? undefined : handles.pin(fh);
+		if (handle && reopener.unpinAfter(handle, () => statCached(handle.fd, statx)) === 0)
+			return getSize(statx);
+		const reply = ops.getattr(caller, nodeid, fh);
+		return isErrno(reply) ? reply : getSize(reply.statx);
+	};
+
+	/**
+	 * Runs a request that changes the usage. Growth counts from before the request, so that concurrent ones see it.
+	 * @param resize Maps the file's size to the size that it has afterwards, under all its names that are concerned.
+	 */
+	const change = <T>(
+		caller: Caller,
+		file: ResizedFile,
+		resize: (size: number) => number,
+		run: () => T | Errno,
+	): T | Errno => {
+		if (!isEnforced()) return run();
+		const before = readSize(caller, file);
+		if (isErrno(before)) return before;
+		const after = resize(before);
+		const growth = Math.max(0, after - before);
+		const fits = after <= quota.limitBytes! && (guard.isResent() || quota.hasRoomFor(growth));
+		if (growth > 0 && !fits && after > getAllowance(file.fh)) return Errno.EDQUOT;
+		quota.add(growth);
+		const result = run();
+		quota.add(isErrno(result) ? -growth : Math.min(0, after - before));
+		if (after < before && file.fh !== undefined && !isErrno(result)) allow(file.fh, before);
+		return result;
+	};
+	const extendTo = (end: bigint) => (size: number) => Math.max(size, Number(end));
+
+	/** Runs a request that discards a file's content. */
+	const discard = <T>(run: () => T): T => {
+		ctx.formerSize = 0;
+		const result = run();
+		if (!isErrno(result)) quota.add(-ctx.formerSize);
+		return result;
+	};
+
+	return {
+		...ops,
+		create(...args) {
+			const result = isFull() ? Errno.EDQUOT : ops.create(...args);
+			if (!isErrno(result)) allow(result.open.fh, 0);
+			return result;
+		},
+		symlink: (...args) => (isFull() ? Errno.EDQUOT : ops.symlink(...args)),
+		// The mirror has a copy for each name.
+		link: (caller, nodeid, ...rest) =>
+			change(
+				caller,
+				{nodeid},
+				size => 2 * size,
+				() => ops.link(caller, nodeid, ...rest),
+			),
+		unlink: (...args) => discard(() => ops.unlink(...args)),
+		rename: (...args) =>
+			(args[5] & RENAME.EXCHANGE) === 0 ? discard(() => ops.rename(...args)) : ops.rename(...args),
+		open(caller, nodeid, flags, kill) {
+			if ((flags & O.TRUNC) === 0) return ops.open(caller, nodeid, flags, kill);
+			const size = isFull() ? readSize(caller, {nodeid}) : Infinity;
+			if (size < SAVE_MAX_BYTES) return isErrno(size) ? size : Errno.EDQUOT;
+			const result = discard(() => ops.open(caller, nodeid, flags, kill));
+			if (!isErrno(result)) allow(result.fh, ctx.formerSize);
+			return result;
+		},
+		setattr(caller, nodeid, attributes) {
+			const {size, fh} = attributes;
+			const run = () => ops.setattr(caller, nodeid, attributes);
+			return size === undefined ? run() : change(caller, {nodeid, fh}, () => Number(size), run);
+		},
+		write(caller, nodeid, fh, offset, flags, data, kill) {
+			const append = (size: number): number => size + data.length;
+			const resize = (flags & O.APPEND) === 0 ? extendTo(offset + BigInt(data.length)) : append;
+			return change(caller, {nodeid, fh}, resize, () =>
+				ops.write(caller, nodeid, fh, offset, flags, data, kill),
+			);
+		},
+		fallocate(caller, nodeid, fh, mode, offset, length) {
+			const end = (mode & (FREES_SPACE | KEEP_SIZE)) === 0 ? offset + length : 0n;
+			return change(caller, {nodeid, fh}, extendTo(end), () =>
+				ops.fallocate(caller, nodeid, fh, mode, offset, length),
+			);
+		},
+		copyFileRange(caller, from, to, length) {
+			// The kernel has shortened the request to the end of the source (`generic_copy_file_checks`).
+			const end = to.offset + (length < COPY_MAX_BYTES ? length : COPY_MAX_BYTES);
+			return change(caller, to, extendTo(end), () => ops.copyFileRange(caller, from, to, length));
+		},
+		statfs(caller, nodeid) {
+			const [disk, {limitBytes, usedBytes}] = [ops.statfs(caller, nodeid), quota];
+			if (isErrno(disk) || limitBytes === undefined || usedBytes === undefined) return disk;
+			const used = BigInt(Math.ceil(usedBytes / disk.frsize));
+			const bfree = BigInt(Math.floor(Math.max(0, limitBytes - usedBytes) / disk.frsize));
+			return {...disk, blocks: used + bfree, bfree, bavail: bfree < disk.bavail ? bfree : disk.bavail};
 		},
 	};
 };

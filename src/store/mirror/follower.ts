@@ -17,6 +17,7 @@ import {type ChangedFile, DirtyQueue, type NameReport} from './dirty-queue.ts';
 import {findDifferingPaths, type TreeListings} from './listings.ts';
 import {MetadataCache} from './metadata-cache.ts';
 import {MirrorProgress} from './progress.ts';
+import {type TreeQuota} from './quota.ts';
 import {RetryList} from './retry-list.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
@@ -24,7 +25,7 @@ import {MirrorReader} from './reader.ts';
 import {fetchMirrorMetadata, type MirrorMetadata, readMirrorMetadata} from './record.ts';
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
 import {exportMirror, importMirror, type SeedDownload, type SeedRequest} from './seed.ts';
-import {openRoot, type SizedFile} from './source.ts';
+import {openRoot} from './source.ts';
 import {MirrorStore} from './store.ts';
 import {applyChanges, listPaths} from './apply-changes.ts';
 
@@ -45,7 +46,8 @@ export interface MirrorFollowerOptions {
 	readonly directory: string;
 	/** Receives the mirror of another filesystem or lineage. Must be on the same disk. Default: none, so it is deleted. */
 	readonly archiveDirectory?: string;
-	readonly limitBytes: number;
+	/** Receives the mirror's size. */
+	readonly quota: TreeQuota;
 	/** Minimum interval between the routine scans, which find changes that bypass the overlay. */
 	readonly scanEveryMs: number;
 	/** The buffer of the `DirtyQueue` in which the serving threads report changes. */
@@ -119,13 +121,6 @@ export class MirrorFollower {
 	#isVerified = false;
 	/** Whether a change reported since the start of the last pass had no location. */
 	#hasUnlocated = false;
-	/**
-	 * Set while the tree exceeds the limit, until a full scan succeeds. `measuredAt` is the queue position before the last
-	 * call of `#measure`.
-	 */
-	#tooLarge: {readonly measuredAt?: number} | undefined;
-	/** The largest files of the last measurement. */
-	#largest: readonly SizedFile[] = [];
 	/** Whether a wait for the next queued change is pending. It cannot be cancelled, so all mounts share one. */
 	#isListening = false;
 	/** Why the mirror is not being updated, as a message for the admin. */
@@ -160,6 +155,7 @@ export class MirrorFollower {
 		this.rootAttributes = new MirrorReader(options.directory).rootAttributes();
 		this.#store.files = metadata?.files ?? 0;
 		this.#store.bytes = metadata?.bytes ?? 0;
+		options.quota.add(this.#store.bytes);
 	}
 
 	/** Returns the mirror's metadata if it mirrors this filesystem. */
@@ -170,17 +166,6 @@ export class MirrorFollower {
 	/** The number of paths that repeatedly could not be read. */
 	get unreadable(): number {
 		return this.#retries.persistent;
-	}
-
-	/** The largest files, largest first, while the tree exceeds the limit; otherwise empty. */
-	get largest(): readonly SizedFile[] {
-		return this.#tooLarge === undefined ? [] : this.#largest;
-	}
-
-	/** When to check whether a change has made the tree fit again; Infinity if there is no need. */
-	get #nextMeasurementMs(): number {
-		const mayFit = this.#tooLarge !== undefined && this.#tooLarge.measuredAt !== this.#progress.consumed;
-		return mayFit ? this.#schedule.measurableMs : Infinity;
 	}
 
 	/** See `MirrorProgress.isComplete`. */
@@ -310,11 +295,10 @@ export class MirrorFollower {
 
 	/**
 	 * Passes an archive of the mirror to `send`, for a node that has no mirror.
-	 * @throws HekafsError HEKAFS_REFUSED unless the mirror is current, and within the receiver's limit; the errors of
-	 *   `exportMirror`.
+	 * @throws HekafsError HEKAFS_REFUSED unless the mirror is current; the errors of `exportMirror`.
 	 */
 	async exportSeed(
-		{filesystem, limitBytes}: SeedRequest,
+		{filesystem}: SeedRequest,
 		send: (file: string) => Promise<void>,
 		signal: AbortSignal,
 	): Promise<void> {
@@ -334,8 +318,6 @@ export class MirrorFollower {
 				this.problem !== undefined;
 			if (this.getMetadata(filesystem) === undefined || isOutdated)
 				throw new HekafsError('HEKAFS_REFUSED', 'the mirror is not up to date');
-			if (this.#store.bytes > limitBytes)
-				throw new HekafsError('HEKAFS_REFUSED', "the mirror exceeds the receiver's --mirror-limit");
 			// The archive includes the persisted counts of files and bytes.
 			await this.#metadata.sync();
 			await exportMirror(this.#store, this.#options.directory, send, signal);
@@ -357,16 +339,18 @@ export class MirrorFollower {
 	async #run(mount: FollowedMount): Promise<void> {
 		const schedule = this.#schedule;
 		while (this.#mount === mount) {
-			if (this.#clock.now() >= this.#nextMeasurementMs) await this.#measure(mount);
 			const {head} = this.#ring;
 			const dueMs = Math.min(schedule.nextScanMs, this.#getApplyTimeMs(head));
 			if (this.#clock.now() < dueMs) {
-				this.#scheduleRun(mount, head, Math.min(dueMs, this.#nextMeasurementMs));
+				this.#scheduleRun(mount, head, dueMs);
 				return;
 			}
 			const start = this.#clock.now();
+			const reconcile = this.#options.quota.beginMirrorUpdate();
 			try {
 				await (schedule.isScanDue ? this.#fullScan(mount) : this.#applyReported(mount));
+				if (this.#progress.hasConsumed(head) && !this.#progress.isBehind)
+					reconcile(this.#store.bytes, this.#retries.size === 0);
 			} catch (error) {
 				if (this.#mount === mount) this.#handleFailure(error, start);
 			}
@@ -378,18 +362,6 @@ export class MirrorFollower {
 		if (head === this.#progress.consumed)
 			return Math.max(this.#retries.nextMs, this.#schedule.cooldownUntilMs);
 		return this.#schedule.getApplyTimeMs(head, this.#progress.urgency);
-	}
-
-	/** Makes a full scan due if the tree fits again. A scan that fails costs far more than a measurement. */
-	async #measure(mount: FollowedMount): Promise<void> {
-		const consumed = this.#progress.consumed;
-		const bytes = await this.#scan(mount, async scan => scan.measure()).catch(() => undefined);
-		if (bytes === undefined) {
-			this.#schedule.recordMeasurement(this.cluster, 0);
-			return;
-		}
-		this.#tooLarge &&= {measuredAt: consumed};
-		if (bytes <= this.#options.limitBytes) this.#schedule.scanNow();
 	}
 
 	/**
@@ -410,15 +382,6 @@ export class MirrorFollower {
 
 	#handleFailure(error: unknown, startMs: number): void {
 		this.#schedule.startCooldown(startMs);
-		if (error instanceof ScanAbortedError && error.reason === 'too large') {
-			this.problem = error.message;
-			// Skip these changes, since a retry would exceed the limit again. After other failures they stay queued.
-			this.#advance(this.#ring.head, false);
-			// Otherwise continuous changes would postpone the full scan indefinitely.
-			if (this.#tooLarge === undefined || this.#schedule.isScanDue) this.#schedule.recordTooLarge(startMs);
-			this.#tooLarge ??= {};
-			return;
-		}
 		this.#schedule.recordFailure();
 		// The control loop reports a lost mount.
 		if (!(error instanceof ScanAbortedError)) this.#reportWriteError(error);
@@ -461,7 +424,7 @@ export class MirrorFollower {
 	async #scan<T>(
 		mount: FollowedMount,
 		use: (scan: Scan) => Promise<T>,
-		more: Pick<ScanOptions, 'between' | 'verifies' | 'isTooLarge'> = {},
+		more: Pick<ScanOptions, 'between' | 'verifies'> = {},
 	): Promise<T> {
 		const canContinue = (): boolean => this.#mount === mount && !this.isServed;
 		this.#requireFollowing(mount);
@@ -469,11 +432,10 @@ export class MirrorFollower {
 		await this.#store.waitForChanges();
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
-		const {limitBytes, isHealed, onDifference, beforeReplacing, listings} = this.#options;
+		const {isHealed, onDifference, beforeReplacing, listings} = this.#options;
 		const scan = new Scan({
 			root,
 			store: this.#store,
-			limitBytes,
 			isHealed,
 			mayHideDirectory: mount.hidden?.mayHide.bind(mount.hidden),
 			onDifference,
@@ -483,13 +445,6 @@ export class MirrorFollower {
 			suspects: this.#suspects,
 			onCompare: path => this.#progress.beginComparison(path),
 			onRootMirrored: statx => (this.rootAttributes = Buffer.concat([statx], STATX_SIZE)),
-			onMeasure: () => {
-				const startMs = this.#clock.now();
-				return ({largest}) => {
-					this.#largest = largest;
-					this.#schedule.recordMeasurement(this.cluster, this.#clock.now() - startMs);
-				};
-			},
 			canContinue,
 			...more,
 		});
@@ -521,15 +476,15 @@ export class MirrorFollower {
 		// The mirror may have been deleted externally.
 		if ((await fetchMirrorMetadata(directory)) === undefined) this.#metadata.load(undefined);
 		if (this.getMetadata(mount.filesystem) === undefined && !mount.hasTriedSeed) await this.#seed(mount);
+		// A killed process may have persisted wrong counts, on which the quota depends. A listing counts a larger tree.
+		if (!this.#isVerified && this.#store.files < LISTED_MIN_ENTRIES) await this.#store.recount();
 		const [from, endScan] = [this.#ring.head, this.#progress.beginScan()];
 		const isRoutine = !this.#progress.needsScan;
 		this.#hasUnlocated = false;
 		this.#suspectQueued();
 		await this.#pass(mount, isRoutine);
 		endScan();
-		// Clear this only now: a single file can fit although the whole tree is too large.
 		this.problem = undefined;
-		this.#tooLarge = undefined;
 		// The pass covered everything reported before it started, unless it relied on one brick.
 		this.#advance(isRoutine || this.#progress.hasConsumed(from) ? this.#progress.consumed : from, true);
 		this.#schedule.recordScan(this.cluster, startMs);
@@ -538,12 +493,12 @@ export class MirrorFollower {
 
 	/** Gets the first mirror from another node if possible. The pass that follows verifies every file. */
 	async #seed(mount: FollowedMount): Promise<void> {
-		const {downloadSeed, limitBytes, onProblem} = this.#options;
+		const {downloadSeed, onProblem} = this.#options;
 		const {signal} = mount.ended;
 		mount.hasTriedSeed = true;
 		if (downloadSeed === undefined) return;
 		try {
-			const request = {filesystem: mount.filesystem, limitBytes};
+			const request = {filesystem: mount.filesystem};
 			const metadata = await importMirror(this.#store, request, downloadSeed, signal);
 			if (metadata === undefined) return;
 			const root = await this.#store.readRootRecord();
@@ -673,8 +628,6 @@ export class MirrorFollower {
 	async #applyWithRetries(mount: FollowedMount, changes: readonly ChangedFile[]): Promise<boolean> {
 		const startMs = this.#clock.now();
 		const retried = this.#retries.listDue(new Set(changes.flatMap(change => listPaths(change, this.#index))));
-		// During a full scan the tree may fit again.
-		const isTooLarge = this.#tooLarge !== undefined && !this.#schedule.isScanDue;
 		const apply = async (scan: Scan) => {
 			const isFound = await applyChanges(scan, this.#index, this.#suspects, [
 				...changes,
@@ -682,7 +635,7 @@ export class MirrorFollower {
 			]);
 			return {isFound, failed: scan.unreadable};
 		};
-		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});
+		const {isFound, failed} = await this.#scan(mount, apply);
 		this.#retries.update(retried, failed, this.#clock.now() - startMs);
 		return isFound;
 	}

@@ -1,7 +1,6 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
 import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
-import {escapePath} from '../journal/log.ts';
 import {type StoreNode} from '../node.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -11,6 +10,7 @@ import {pathToBytes, type BytePath} from '../../system/util/byte-path.ts';
 import {type Task} from '../../system/util/tasks.ts';
 import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
 import {PendingCommits} from './pending-commits.ts';
+import {type TreeQuota} from './quota.ts';
 import {type MirrorMetadata} from './record.ts';
 import {ScanAbortedError} from './scan.ts';
 
@@ -32,6 +32,7 @@ export interface MirrorState {
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
 export interface MirrorOverlay {
 	readonly changed: SharedArrayBuffer;
+	readonly quota: TreeQuota;
 	serveMirror(rootAttributes: Buffer): void;
 	serveMount(): void;
 }
@@ -48,14 +49,7 @@ export interface ClusterNode extends StoreNode {
 
 export type MirrorOptions = Pick<
 	MirrorFollowerOptions,
-	| 'directory'
-	| 'archiveDirectory'
-	| 'limitBytes'
-	| 'isHealed'
-	| 'onProblem'
-	| 'downloadSeed'
-	| 'listings'
-	| 'onDifference'
+	'directory' | 'archiveDirectory' | 'isHealed' | 'onProblem' | 'downloadSeed' | 'listings' | 'onDifference'
 > & {
 	/** Reads the arguments for `setBasis`, and whether no writer is announced. Rejects without quorum. */
 	readonly readBasis: () => Promise<{
@@ -118,6 +112,7 @@ export class Mirror {
 			tasks,
 			scanEveryMs: SCAN_EVERY_MS,
 			ring: overlay.changed,
+			quota: overlay.quota,
 			beforeReplacing: async path => {
 				await options.awaitBarrier?.(path).catch((error: unknown) => {
 					throw new ScanAbortedError('lost', describeError(error));
@@ -237,6 +232,8 @@ export class Mirror {
 		const node = this.#node();
 		const {current} = node;
 		this.#follower.cluster = {nodes, slowdown: node.scaleInterval(1)};
+		const {mirror, problem} = this.getState();
+		this.#overlay.quota.setUsageKnown(mirror !== undefined && problem === undefined && !this.isDiskFailing);
 		this.#isAgreed = agreed && current?.set !== undefined && node.state !== undefined;
 		if (!this.#isAgreed || current?.set === undefined) return;
 		// Checks pause without a verified mount, and the interval gets shorter when an idle node is used.
@@ -289,7 +286,6 @@ export class Mirror {
 			unreadable,
 			lookMs,
 			problem: problem ?? null,
-			largest: this.#follower.largest.map(file => ({...file, path: escapePath(pathToBytes(file.path))})),
 		};
 	}
 

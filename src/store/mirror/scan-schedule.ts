@@ -18,9 +18,8 @@ const REMOTE_COOLDOWN_MAX_MS = 3000;
 const REPEAT_COOLDOWN_MS = 2000;
 /** A longer pass stretches the interval of routine scans in proportion, so that their load does not grow with the tree. */
 const ROUTINE_PASS_MS = 1000;
-/** Routine scans take at most 1/SCAN_SHARE of the time, or 1/TOO_LARGE_SHARE if the tree exceeds the limit. */
+/** Routine scans take at most 1/SCAN_SHARE of the time. */
 const SCAN_SHARE = 10;
-const TOO_LARGE_SHARE = 50;
 /** All nodes scan the same bricks. Together their scans take at most CLUSTER_PARTS / nodes of the time. */
 const CLUSTER_PARTS = 2;
 /** Upper bound for the scan interval, regardless of tree size, cluster size and the speed of the last pass. */
@@ -61,8 +60,6 @@ export class ScanSchedule {
 	#nextScanMs = 0;
 	/** The earliest time for a scan that readers wait for. If all nodes keep to it, one scans at a time on average. */
 	#affordableMs = 0;
-	/** The earliest time for measuring the tree again. */
-	#measurableMs = 0;
 
 	/** @param scanEveryMs Minimum interval between routine full scans. */
 	constructor(clock: Clock, scanEveryMs: number) {
@@ -151,29 +148,6 @@ export class ScanSchedule {
 	/** Brings the next full scan forward, because clients read from the servers until it has run. */
 	scanWhenAffordable(): void {
 		this.#nextScanMs = Math.min(this.#nextScanMs, this.#affordableMs);
-	}
-
-	/**
-	 * Backs off after the tree exceeded the limit. Every scan measures the tree, so it is not retried sooner than a
-	 * successful one.
-	 */
-	recordTooLarge(startMs: number): void {
-		const now = this.#clock.now();
-		this.#nextScanMs = Math.max(
-			this.#nextScanMs,
-			now + this.#scanEveryMs + (now - startMs) * TOO_LARGE_SHARE,
-		);
-		this.#affordableMs = this.#nextScanMs;
-	}
-
-	/** When a tree that exceeds the limit may be measured again. */
-	get measurableMs(): number {
-		return this.#measurableMs;
-	}
-
-	/** Records how long measuring the tree took. */
-	recordMeasurement({nodes}: ClusterScale, tookMs: number): void {
-		this.#measurableMs = this.#clock.now() + Math.max(RETRY_MS, tookMs * Math.max(SCAN_SHARE, nodes));
 	}
 
 	/** Schedules a retry after a failure. */

@@ -33,7 +33,6 @@ import {
 import {
 	type ContentSink,
 	statAt,
-	measureTree,
 	readDirectory,
 	isGone,
 	lookUp,
@@ -43,7 +42,6 @@ import {
 	readEntry,
 	READ_ATTEMPTS,
 	readXattrsAt,
-	type TreeSize,
 } from './source.ts';
 import {
 	type MirrorStore,
@@ -56,12 +54,9 @@ import {
 	setRecord,
 } from './store.ts';
 
-/**
- * Thrown when a scan aborts. `lost`: the mount has failed. `too large`: the content exceeds the limit. `stopped`: see
- * `canContinue`.
- */
+/** Thrown when a scan aborts. `lost`: the mount has failed. `stopped`: see `canContinue`. */
 export class ScanAbortedError extends Error {
-	readonly reason: 'lost' | 'too large' | 'stopped';
+	readonly reason: 'lost' | 'stopped';
 
 	constructor(reason: ScanAbortedError['reason'], detail: string) {
 		super(detail);
@@ -73,7 +68,6 @@ export interface ScanOptions {
 	/** An O_PATH descriptor of the mount's root. */
 	readonly root: number;
 	readonly store: MirrorStore;
-	readonly limitBytes: number;
 	/** Receives the path of each entry visited. */
 	readonly known: PathIndex;
 	/**
@@ -101,10 +95,6 @@ export interface ScanOptions {
 	readonly listings?: Pick<TreeListings, 'readChecksums'> | undefined;
 	/** Whether to verify the checksums of unchanged files in the mirror. */
 	readonly verifies?: boolean;
-	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
-	readonly isTooLarge?: boolean;
-	/** Called before each measurement of the tree. Its result is called with the size. */
-	readonly onMeasure?: () => (size: TreeSize) => void;
 }
 
 /** Descriptors of a directory in the mount and of its counterpart in the mirror. */
@@ -131,7 +121,8 @@ const LARGE_FILE_BYTES = 1 << 20;
 const MIN_FREE_BYTES = RESERVE_BYTES / 4;
 
 /**
- * Keeps a large file from filling the disk of the descriptor, which would stop a brick on the same disk.
+ * Keeps a large file from filling the disk of the descriptor, which would stop a brick on the same disk. Holes count,
+ * because they take time to checksum.
  * @throws The system error ENOSPC.
  */
 const checkFreeSpace = async (fd: number, bytes: number): Promise<void> => {
@@ -165,11 +156,9 @@ export class Scan {
 	readonly #entered = new Set<bigint>();
 	/** The number of names so far in the outermost new directory; undefined outside of one. */
 	#newNames: number | undefined;
-	#allowedBytes: number;
 
 	constructor(options: ScanOptions) {
 		this.#options = options;
-		this.#allowedBytes = options.limitBytes;
 	}
 
 	/** Compares the whole tree. */
@@ -616,13 +605,9 @@ export class Scan {
 			return statx;
 		}
 		this.#noteDifference(joinPath(directory.path, name), record !== undefined && isDirectory(record.statx));
-		const replacedBytes = record === undefined || isDirectory(record.statx) ? 0 : getSize(record.statx);
 		return this.#options.store.withStagedEntry('file', async staged => {
 			const sink: ContentSink = {
-				expect: async bytes => {
-					await this.#checkLimit(bytes - replacedBytes);
-					await checkFreeSpace(staged.fd, bytes);
-				},
+				expect: async bytes => checkFreeSpace(staged.fd, bytes),
 				write: async (bytes, offset) => staged.write(bytes, offset),
 			};
 			const read = await readEntry(directory.source, name, statx, sink, entry.fd);
@@ -649,24 +634,5 @@ export class Scan {
 		const checksums = (await this.#options.listings?.readChecksums(path)) ?? [];
 		const needsAll = isSameVersion(record.statx, read.statx);
 		return checksums.some(crc => (crc === undefined ? needsAll : crc !== read.crc));
-	}
-
-	/** Enforces the size limit. The mirror may exceed it while removals are pending, so the mount's size decides. */
-	async #checkLimit(moreBytes: number): Promise<void> {
-		const {store, isTooLarge = false} = this.#options;
-		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;
-		const bytes = isTooLarge ? Infinity : Math.max(moreBytes, await this.measure());
-		const {limitBytes} = this.#options;
-		if (bytes > limitBytes)
-			throw new ScanAbortedError('too large', `more than ${limitBytes / 2 ** 20} MiB of content`);
-		this.#allowedBytes = store.bytes + bytes;
-	}
-
-	/** Returns the size of the readable content in the mount, in bytes. */
-	async measure(): Promise<number> {
-		const onMeasured = this.#options.onMeasure?.();
-		const size = await measureTree(this.#options.root, HIDDEN);
-		onMeasured?.(size);
-		return size.bytes;
 	}
 }

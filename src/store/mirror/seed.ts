@@ -16,8 +16,6 @@ import {type MirrorStore, type StagedEntry, writeMetadata} from './store.ts';
 /** What a node without a mirror requests from a config server. */
 export interface SeedRequest {
 	readonly filesystem: string;
-	/** The receiver's `--mirror-limit`. */
-	readonly limitBytes: number;
 }
 
 /**
@@ -65,6 +63,7 @@ export const exportMirror = async (
 		const args = [
 			'--create',
 			'--format=pax',
+			'--sparse',
 			'-f',
 			toPath(archive),
 			'-C',

@@ -12,7 +12,6 @@ import * as pooled from '../../system/posix/pooled.ts';
 import {
 	STATX,
 	STATX_SIZE,
-	S_IFDIR,
 	S_IFLNK,
 	S_IFREG,
 	getFileType,
@@ -20,13 +19,7 @@ import {
 } from '../../system/posix/statx.ts';
 import {isUserVisibleXattr, type Xattr} from '../../system/posix/xattr.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
-import {
-	assumeBytePath,
-	type BytePath,
-	joinPath,
-	pathToBytes,
-	toBytePath,
-} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {type FileRecord, normalizeStatx, isSameVersion, getSize} from './record.ts';
 
 /** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
@@ -34,6 +27,7 @@ export const READ_ATTEMPTS = 3;
 const PAGE_BYTES = 4096;
 const CHUNK_BYTES = 1 << 18;
 const LIST_BYTES = 65536;
+const SEEK_DATA = 3;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
 
@@ -151,15 +145,27 @@ export interface ContentSink {
 	write(bytes: Buffer, offset: number): Promise<void>;
 }
 
-/** Copies a file's content to the sink. Returns its length and checksum. */
+/** Whether a buffer is not empty and has only zeros. */
+export const isZeroed = (bytes: Buffer): boolean =>
+	bytes[0] === 0 && bytes.subarray(1).equals(bytes.subarray(0, -1));
+
+/** Returns where the hole at an offset ends; the offset itself if there is none, or if lseek(2) fails. */
+const findHoleEnd = async (fd: number, offset: number, size: number): Promise<number> => {
+	const found = await pooled.lseek(fd, offset, SEEK_DATA);
+	return found === Errno.ENXIO ? size : Math.max(found, offset);
+};
+
+/** Copies a file's content to the sink, without reading large holes. Returns its length and checksum. */
 const readContent = async (
 	fd: number,
 	size: number,
 	sink: ContentSink,
 ): Promise<{readonly length: number; readonly crc: number} | Errno> => {
 	const buffer = Buffer.allocUnsafe(Math.min(size + 1, CHUNK_BYTES));
-	for (let length = 0, crc = 0; ;) {
-		const got = await pooled.pread(fd, buffer, buffer.length, length);
+	for (let length = 0, crc = 0, holeEnd = 0; ;) {
+		// In a hole, the buffer still has the zeros of the last read.
+		const isHole = length + buffer.length <= holeEnd;
+		const got = isHole ? buffer.length : await pooled.pread(fd, buffer, buffer.length, length);
 		if (isErrno(got)) return got;
 		const chunk = buffer.subarray(0, got);
 		await sink.write(chunk, length);
@@ -167,6 +173,7 @@ const readContent = async (
 		length += got;
 		// Skip the read that would only find the end of the file or further growth. The next stat reveals both.
 		if (got === 0 || length >= size) return {length, crc};
+		if (!isHole && got === buffer.length && isZeroed(chunk)) holeEnd = await findHoleEnd(fd, length, size);
 	}
 };
 
@@ -254,60 +261,4 @@ export const readEntry = async (
 	const target = buffer.subarray(0, length);
 	await sink.write(target, 0);
 	return {statx: entry.statx, crc: crc32(target), xattrs};
-};
-
-/** A file and the size of its content. */
-export interface SizedFile {
-	/** Relative to the root. */
-	readonly path: BytePath;
-	readonly bytes: number;
-	/** Whether every user may list all directories above the file, so that its name is no secret. */
-	readonly isListable: boolean;
-}
-
-/** The size of a tree's readable content. */
-export interface TreeSize {
-	bytes: number;
-	/** The `LARGEST_MAX` largest files, largest first. */
-	largest: readonly SizedFile[];
-}
-
-const LARGEST_MAX = 3;
-/** Read and search permission for owner, group and others. */
-const LISTABLE_MODE = 0o555;
-
-/**
- * Sums the readable content of a tree.
- * @param root A descriptor of the tree's root.
- * @param excludedName A name in the root that is skipped.
- */
-export const measureTree = async (root: number, excludedName: BytePath): Promise<TreeSize> => {
-	const size: TreeSize = {bytes: 0, largest: []};
-	const visit = async (
-		parent: number,
-		name: BytePath,
-		path: BytePath,
-		isParentListable: boolean,
-	): Promise<void> => {
-		const fd = await openAt(parent, name, O.RDONLY | O.DIRECTORY);
-		if (fd < 0) return;
-		const own = await statAt(fd, '');
-		const isListable =
-			isParentListable && !isErrno(own) && (own.readUInt16LE(STATX.mode) & LISTABLE_MODE) === LISTABLE_MODE;
-		for await (const entry of readDirectory(fd)) {
-			if (isErrno(entry)) break;
-			const [each, statx] = entry;
-			if (isErrno(statx) || (path === '' && each === excludedName)) continue;
-			if (getFileType(statx) === S_IFDIR) {
-				await visit(fd, each, joinPath(path, each), isListable);
-				continue;
-			}
-			const file = {path: joinPath(path, each), bytes: getSize(statx), isListable};
-			size.bytes += file.bytes;
-			size.largest = [...size.largest, file].toSorted((a, b) => b.bytes - a.bytes).slice(0, LARGEST_MAX);
-		}
-		await pooled.close(fd);
-	};
-	await visit(root, assumeBytePath('.'), '', true);
-	return size;
 };

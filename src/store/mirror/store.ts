@@ -31,7 +31,7 @@ import {
 	getSize,
 	MIRROR_TREE_NAME,
 } from './record.ts';
-import {statAt, openAt, buildFdPath} from './source.ts';
+import {statAt, openAt, buildFdPath, isZeroed} from './source.ts';
 
 const write = promisify(fs.write);
 const ftruncate = promisify(fs.ftruncate);
@@ -107,11 +107,13 @@ export class StagedEntry {
 		this.path = path;
 	}
 
-	/** Implements `ContentSink.write`. */
+	/** Implements `ContentSink.write`. A chunk of zeros becomes a hole. */
 	async write(bytes: Buffer, offset: number): Promise<void> {
 		if (offset < this.length) await ftruncate(this.fd, offset);
-		for (let done = 0; done < bytes.length;)
-			done += (await write(this.fd, bytes, done, bytes.length - done, offset + done)).bytesWritten;
+		if (isZeroed(bytes)) await ftruncate(this.fd, offset + bytes.length);
+		else
+			for (let done = 0; done < bytes.length;)
+				done += (await write(this.fd, bytes, done, bytes.length - done, offset + done)).bytesWritten;
 		this.length = offset + bytes.length;
 	}
 }
@@ -330,6 +332,25 @@ export class MirrorStore {
 	#count(files: number, bytes: number): void {
 		this.files = Math.max(0, this.files + files);
 		this.bytes = Math.max(0, this.bytes + bytes);
+	}
+
+	/** Replaces the counts by those of the tree on disk. No entry may be staged meanwhile. */
+	async recount(): Promise<void> {
+		const visit = async (parent: number, name: BytePath): Promise<void> => {
+			const statx = await statAt(parent, name);
+			if (isErrno(statx)) return;
+			const isDirectory = getFileType(statx) === S_IFDIR;
+			this.#count(1, isDirectory ? 0 : getSize(statx));
+			if (!isDirectory) return;
+			const fd = orThrow(await openSubdirectory(parent, name), 'open');
+			try {
+				for (const each of await listNames(fd)) await visit(fd, each);
+			} finally {
+				close(fd);
+			}
+		};
+		[this.files, this.bytes] = [0, 0];
+		await this.#changeLock(async () => visit(AT_FDCWD, this.#siblingPath(MIRROR_TREE_NAME)));
 	}
 
 	async #discard(path: BytePath): Promise<void> {

@@ -1,6 +1,6 @@
 /** What a transaction is asked to change, and the manifest from which any node can complete it (ADR-0096). Pure. */
 import {createHash} from 'node:crypto';
-import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
+import {S_IFMT, S_IFDIR, S_IFREG} from '../../system/posix/statx.ts';
 import {
 	listAncestors,
 	type BytePath,
@@ -49,6 +49,13 @@ export const isUnmanaged = (path: BytePath): boolean => getBaseName(path) === '.
 /** Returns a text that differs after any change of an entry, except for changes of a directory's entries and times. */
 export const formatStamp = ({kind, ino, mode, uid, gid, size, mtime, ctimeMs}: ScannedFile): string =>
 	[kind, ino, mode, uid, gid, ...(kind === 'file' ? [size, mtime.sec, mtime.nsec, ctimeMs] : [])].join(' ');
+
+/** Returns the size of a regular file from its `formatStamp`; 0 for any other entry, or none. */
+export const parseStampSize = (stamp = ''): number => Number(stamp.split(' ')[5] ?? 0);
+
+/** Returns the size of a regular file; 0 for any other entry, or none. */
+export const getContentSize = (state: FileState | null | undefined): number =>
+	state != null && (state.mode & S_IFMT) === S_IFREG ? state.size : 0;
 
 /** An entry as it will be after the commit. */
 export interface CommittedState extends FileState {

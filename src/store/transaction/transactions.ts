@@ -1,7 +1,7 @@
 /** Commits changes of many files as one, and completes or discards the transactions of failed nodes (ADR-0096). */
 import {randomBytes} from 'node:crypto';
 import {open, readFile} from 'node:fs/promises';
-import {RESERVE_BYTES} from '../../membership/space.ts';
+import {describeQuota, QUOTA_REMEDY, RESERVE_BYTES} from '../../membership/space.ts';
 import {getCauseErrno, type Backing} from '../../system/backing/backing.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
@@ -20,6 +20,7 @@ import {Journal} from '../journal/journal.ts';
 import {isRetryable, type JournalOverlay} from '../journal/ports.ts';
 import {Leases} from '../lease/leases.ts';
 import {LeaseTable} from '../lease/table.ts';
+import {type TreeQuota} from '../mirror/quota.ts';
 import {countLinks} from '../mirror/record.ts';
 import {Barriers, type BarriersOptions} from './barrier.ts';
 import {compareTree} from './compare.ts';
@@ -33,6 +34,8 @@ import {
 } from './directory.ts';
 import {
 	findAffected,
+	getContentSize,
+	parseStampSize,
 	type TransactionRequest,
 	type TransactionManifest,
 	type CommitEntry,
@@ -62,7 +65,7 @@ export interface TransactionsOptions extends BarriersOptions {
 	};
 	readonly journal: Pick<Journal, 'flush' | 'figures'>;
 	readonly leases: () => Pick<Leases, 'readBasis' | 'invalidate' | 'listOutdatedPaths'> | undefined;
-	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable};
+	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable; readonly quota: TreeQuota};
 	readonly mirrorDirectory: string;
 	readonly isServer: () => boolean;
 	/** Lists the other nodes that may be up. */
@@ -130,8 +133,8 @@ export class Transactions {
 
 	/**
 	 * Makes all changes or none.
-	 * @throws HekafsError HEKAFS_NO_SPACE or HEKAFS_REFUSED if nothing was changed; HEKAFS_MOUNT_LOST if the outcome is
-	 *   left to the recovery.
+	 * @throws HekafsError HEKAFS_TREE_FULL, HEKAFS_NO_SPACE or HEKAFS_REFUSED if nothing was changed; HEKAFS_MOUNT_LOST
+	 *   if the outcome is left to the recovery.
 	 */
 	async commit(request: TransactionRequest, client: TransactionClient): Promise<TransactionOutcome> {
 		const transaction = new TransactionDirectory(this.#volume, randomBytes(6).toString('hex'));
@@ -140,6 +143,7 @@ export class Transactions {
 			this.#recover(transaction).catch((error: unknown) => this.#logProblem(error));
 		const {manifest, conflicts} = await this.#prepare(transaction, request, client).catch(
 			async (cause: unknown) => {
+				if (getErrorCode(cause) === 'HEKAFS_TREE_FULL') throw cause;
 				await discard();
 				const isFull = getErrorCode(cause) === 'HEKAFS_NO_SPACE';
 				throw new HekafsError(isFull ? 'HEKAFS_NO_SPACE' : 'HEKAFS_REFUSED', 'cannot make the change', {
@@ -192,6 +196,20 @@ export class Transactions {
 		};
 	}
 
+	/** Only the net growth counts, so a change that shrinks the tree always passes. */
+	#requireQuota({changes, expected}: TransactionRequest, wanted: ReadonlyMap<BytePath, FileState>): void {
+		const [{quota}, stamps] = [this.#options.overlay(), new Map(expected)];
+		let growth = 0;
+		for (const {path} of changes)
+			growth += getContentSize(wanted.get(path)) - parseStampSize(stamps.get(path));
+		if (!quota.hasRoomFor(growth))
+			throw new HekafsError(
+				'HEKAFS_TREE_FULL',
+				`the change adds ${Math.ceil(growth / 1024)} KiB, which exceeds the quota (${describeQuota(quota.report()!)})`,
+				{remedy: `Nothing was changed. ${QUOTA_REMEDY}`},
+			);
+	}
+
 	async #requireSpace(states: readonly FileState[]): Promise<void> {
 		const bytes = states.reduce((sum, {size}) => sum + size + INODE_BYTES, 0);
 		const fits = async (backing: Backing): Promise<boolean> =>
@@ -220,6 +238,7 @@ export class Transactions {
 	): Promise<{readonly manifest?: TransactionManifest; readonly conflicts: readonly BytePath[]}> {
 		const {node, history, leases, mirrorDirectory} = this.#options;
 		const wanted = await readSourceStates(request);
+		this.#requireQuota(request, wanted);
 		await this.#requireSpace([...wanted.values()]);
 		await transaction.create();
 		const staged = await stageEntries(transaction, request, wanted, (done, total) => {
@@ -290,6 +309,8 @@ export class Transactions {
 			const atMs = this.#options.overlay().leases.now();
 			if (await hasBarrier()) {
 				lost = unplaced.length;
+				for (const {before, after} of manifest.entries)
+					this.#options.overlay().quota.add(getContentSize(after) - getContentSize(before));
 				await this.#publish(
 					toJournalRecords(manifest),
 					{atMs, changes, uid: 0},

@@ -19,6 +19,9 @@ export const write = bindPooled<[fd: number, data: Uint8Array, size: number]>(
 export const pread = bindPooled<[fd: number, into: Buffer, size: number, offset: number]>(
 	'int64_t pread(int fd, void *into, size_t size, int64_t offset)',
 );
+export const lseek = bindPooled<[fd: number, offset: number, whence: number]>(
+	'int64_t lseek(int fd, int64_t offset, int whence)',
+);
 export const readlinkat = bindPooled<[dirfd: number, path: CString, into: Buffer, size: number]>(
 	'int64_t readlinkat(int dirfd, const void *path, void *into, size_t size)',
 );

@@ -81,8 +81,8 @@ test('is unhealed only while a server is down or being healed', t => {
 	t.true(unhealed({heals: {...CLEAN, pending: 1}}));
 	t.true(unhealed({heals: undefined}));
 	t.false(unhealed({}));
-	const large = decideGate(observed({problems: [reasonFor.mirrorIncomplete('the tree is too large')]}));
-	t.deepEqual([large.degraded, large.unhealed], [true, false]);
+	const full = decideGate(observed({problems: [reasonFor.mirrorIncomplete('ENOSPC')]}));
+	t.deepEqual([full.degraded, full.unhealed], [true, false]);
 });
 
 test('closes the gate without quorum', t => {

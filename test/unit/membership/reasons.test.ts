@@ -47,7 +47,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'reading-mirror': reasonFor.readingMirror(new Date(0)),
 	'disk-full': reasonFor.diskFull(serverOf(2)),
 	'no-space': reasonFor.noSpace([serverOf(1), serverOf(2)]),
-	'mirror-incomplete': reasonFor.mirrorIncomplete('more than 256 MiB of content'),
+	'mirror-incomplete': reasonFor.mirrorIncomplete('cannot write to /var/lib/hekafs/copy: ENOSPC'),
 	'peer-unreachable': reasonFor.peerUnreachable('h3', 'refused'),
 	'members-unknown': reasonFor.membersUnknown('glusterd is not running'),
 	'not-joined': reasonFor.notJoined('h1'),

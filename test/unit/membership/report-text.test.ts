@@ -71,28 +71,6 @@ test('qualifies the heal count while a server is down', t => {
 	t.is(among(false, 2), ' among the servers that are up, until all are up or retired');
 });
 
-test('names the largest files to root, listable ones to local users, and none in the public report', t => {
-	const report = makeNodeReport(1, set, {
-		health: 'degraded',
-		reasons: [down, {code: 'mirror-incomplete', text: 'too large', remedy: ''}],
-		mirror: {
-			...{serving: false, checkedAt: null, updatedAt: null, ageSeconds: null, files: 0, bytes: 0},
-			...{complete: true, quiet: false, unreadable: 0, lookMs: 0, problem: 'too large'},
-			largest: [
-				{path: 'big.iso', bytes: 2 << 20, isListable: true},
-				{path: 'secret/key', bytes: 1 << 20, isListable: false},
-			],
-		},
-	});
-	t.deepEqual(
-		detailReasons(report, 'root').map(({text}) => text),
-		[down.text, 'too large; largest: big.iso (2.0 MiB), secret/key (1.0 MiB)'],
-	);
-	const {reason, status} = renderSentinels(report);
-	t.regex(reason!, /largest: big.iso \(2.0 MiB\), a file in a restricted directory \(1.0 MiB\)/);
-	t.notRegex(status!, /big.iso|secret/);
-});
-
 test('shows the command for a reverted file only to those who may read the file', t => {
 	const reverted = [
 		{command: 'restore open', isPublic: true},

@@ -117,3 +117,10 @@ test('assumes that the kernel may have outdated pages of an open file', t => {
 	const {pages} = handOver(before).tables;
 	t.deepEqual([pages.areSuspect(70), pages.areSuspect(71)], [true, false]);
 });
+
+test('lets a save in progress keep its allowance beyond the quota', t => {
+	const before = setUp();
+	const fh = before.tables.handles.open({kind: 'file', nodeid: 70, fd: -1, generation: 3, flags: 1});
+	before.tables.handles.setPayload(fh, Buffer.from('2097152'));
+	t.is(handOver(before).tables.handles.getPayload(fh).toString(), '2097152');
+});

@@ -163,10 +163,8 @@ const renderReasons = ({report}: PageState): Html =>
 				<ul class="reasons">${report.reasons.map(renderReason)}</ul>
 			</section>`;
 
-const describeMirror = ({mirror}: StatusReport): Html => {
-	if (mirror === null) return markup`disabled`;
-	return mirror.checkedAt === null ? markup`not created yet` : markup`as of ${renderTime(mirror.checkedAt)}`;
-};
+const describeMirror = ({mirror}: StatusReport): Html =>
+	mirror?.checkedAt == null ? markup`not created yet` : markup`as of ${renderTime(mirror.checkedAt)}`;
 
 const renderDetails = ({report}: PageState): Html => {
 	const {brick, gate} = report;

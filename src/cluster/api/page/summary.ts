@@ -3,10 +3,11 @@ import {isIP} from 'node:net';
 import {type Member, type StatusReport} from '../../../membership/report.ts';
 import {describeScrubResult, getScrubAgeMs} from '../../../membership/scrub-result.ts';
 import {hasQuorum} from '../../../membership/server-set.ts';
+import {describeQuota, QUOTA_REMEDY} from '../../../membership/space.ts';
 import {formatAge} from '../../../system/util/format-age.ts';
 
 export interface StatusLine {
-	readonly label: 'Quorum' | 'Mount' | 'Heals' | 'Scrub';
+	readonly label: 'Quorum' | 'Mount' | 'Quota' | 'Heals' | 'Scrub';
 	readonly text: string;
 	/** Whether to highlight the line as a problem. */
 	readonly isCritical?: boolean;
@@ -21,6 +22,9 @@ export interface StatusNode {
 	readonly role: 'server' | 'client' | '-';
 	readonly state: 'up' | 'down' | 'not-connected' | 'not-joined' | 'unknown';
 }
+
+/** As in the alert HekafsTreeNearQuota. */
+const QUOTA_WARNING_SHARE = 0.9;
 
 export const countNoun = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;
 
@@ -47,6 +51,13 @@ const describeMount = ({mountpoint, backend, set, mirror}: StatusReport): Status
 	return {label: 'Mount', text: parts.join(', ')};
 };
 
+const describeUsage = ({quota}: StatusReport): readonly StatusLine[] => {
+	if (quota === undefined) return [];
+	const isCritical = (quota.usedBytes ?? 0) >= quota.limitBytes * QUOTA_WARNING_SHARE;
+	const advice = isCritical ? `; writes beyond it fail with EDQUOT. ${QUOTA_REMEDY}` : '';
+	return [{label: 'Quota', text: describeQuota(quota) + advice, isCritical}];
+};
+
 const describeHeals = ({heals, servers}: StatusReport): StatusLine => {
 	if (heals === null) return {label: 'Heals', text: 'unknown'};
 	const {pending, splitBrain} = heals;
@@ -69,11 +80,17 @@ const describeScrub = ({scrub, time}: StatusReport): readonly StatusLine[] =>
 				},
 			];
 
-/** Returns the Quorum, Mount, Heals and Scrub lines; only Mount for a local backend. */
+/** Returns the Quorum, Mount, Quota, Heals and Scrub lines; only Mount for a local backend. */
 export const summarizeStatus = (report: StatusReport): readonly StatusLine[] =>
 	report.backend === 'local'
 		? [describeMount(report)]
-		: [describeQuorum(report), describeMount(report), describeHeals(report), ...describeScrub(report)];
+		: [
+				describeQuorum(report),
+				describeMount(report),
+				...describeUsage(report),
+				describeHeals(report),
+				...describeScrub(report),
+			];
 
 /** Prefers a host name, but retains a leading IP address because the reasons use it. */
 const displayName = (uuid: string, addresses: readonly string[]): string => {

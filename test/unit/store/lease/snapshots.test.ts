@@ -19,7 +19,6 @@ const REPORT: NonNullable<StatusReport['mirror']> = {
 	unreadable: 0,
 	lookMs: 0,
 	problem: null,
-	largest: [],
 };
 
 const setUp = (report: Partial<typeof REPORT> = {}) => {
@@ -136,7 +135,7 @@ test('releases the mirror of a client that is stuck, and reports its snapshot as
 
 test('offers the mount if the mirror is unusable or stays behind, until the tree changes', async t => {
 	for (const [report, useMirror, isProved] of [
-		[{problem: 'too large'}, true, true],
+		[{problem: 'ENOSPC'}, true, true],
 		[{unreadable: 1}, true, true],
 		[{}, false, true],
 		[{}, true, false],

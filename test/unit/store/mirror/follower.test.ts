@@ -5,11 +5,11 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {listMirror} from '../../../../src/repair/scrub/list-tree.ts';
 import {type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
+import {TreeQuota} from '../../../../src/store/mirror/quota.ts';
 import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {setxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
-import {countDescriptors} from '../../../support/descriptors.ts';
 import {FILESYSTEM, ScratchMirror, until} from '../../../support/scratch-mirror.ts';
 
 const FREQUENT_SCANS: Partial<MirrorFollowerOptions> = {scanEveryMs: 200};
@@ -159,64 +159,26 @@ test('freezes the mirror while it is served and catches up afterwards', async t 
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
 
-test('leaves the mirror unchanged while the tree exceeds the limit', async t => {
-	const {mirror, follower, metadata, report, waitUntilComplete} = await startFollower(t, {
-		...FREQUENT_SCANS,
-		limitBytes: 1000,
-	});
+test('gives the quota the size of the tree, also after a restart with wrong counts', async t => {
+	const quota = new TreeQuota();
+	quota.setUsageKnown(true);
+	const {mirror, follower, report} = await startFollower(t, {quota});
 	mirror.write('d/a', 'a'.repeat(600));
 	report('d/a');
-	await waitUntilComplete();
-	// Each alone would fit.
-	mirror.write('d/b', 'b'.repeat(600));
-	report('d/b');
-	await until('the problem', () => /^more than [\d.]+ MiB of/.test(follower.problem ?? ''));
-	t.is(mirror.read('d/b'), 'ENOENT');
-	t.false(follower.isComplete);
-	t.is(metadata().bytes, 603);
-	// An aborted scan closes its descriptors.
-	await until(
-		'nothing is open',
-		() => countDescriptors(mirror.tree) + countDescriptors(mirror.directory) === 0,
-	);
-	fs.rmSync(mirror.at('d/a'));
-	await until('room again', () => follower.problem === undefined);
-	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
-});
-
-test.serial(
-	'still replaces small files above the limit, and does not let oversized writes postpone scans',
-	async t => {
-		const {mirror, follower, report} = await startFollower(t, {...FREQUENT_SCANS, limitBytes: 1000});
-		mirror.write('large', 'x'.repeat(2000));
-		report('large');
-		await until('the problem', () => follower.problem !== undefined);
-		mirror.write('d/f', 'ne');
-		const timer = setInterval(report, 5, 'd/f');
-		t.teardown(() => clearInterval(timer));
-		await until('the small file', () => mirror.read('d/f') === 'ne');
-		// The full scan also aborts at `large`, but mirrors the root's attributes first.
-		const again = setInterval(report, 5, 'd/large');
-		t.teardown(() => clearInterval(again));
-		fs.renameSync(mirror.at('large'), mirror.at('d/large'));
-		for (const mode of [0o711, 0o700, 0o755]) {
-			fs.chmodSync(mirror.tree, mode);
-			await until('a full scan', () => mirror.describeMirror()[0] === mirror.describeSource()[0]);
-		}
-		t.false(follower.isComplete);
-	},
-);
-
-test('names the largest files, and recovers from their removal without a routine scan', async t => {
-	const {mirror, follower, report} = await startFollower(t, {scanEveryMs: 3_600_000, limitBytes: 1000});
-	mirror.write('d/large', 'x'.repeat(2000));
-	report('d/large');
-	await until('the problem', () => follower.problem !== undefined);
-	t.like(follower.largest[0], {path: 'd/large', bytes: 2000});
-	fs.rmSync(mirror.at('d/large'));
-	report('d/large');
-	await until('room again', () => follower.problem === undefined);
-	t.deepEqual(follower.largest, []);
+	await until('the new file', () => quota.usedBytes === 603);
+	fs.rmSync(mirror.at('d/f'));
+	report('d/f');
+	await until('the removal', () => quota.usedBytes === 600);
+	await follower.stop();
+	const restarted = new TreeQuota();
+	restarted.setUsageKnown(true);
+	const again = mirror.follower({quota: restarted});
+	t.is(restarted.usedBytes, 600);
+	for (const path of [mirror.at('d/a'), mirror.onDisk('d/a')]) fs.rmSync(path);
+	mirror.write('new', 'x');
+	again.follow({path: mirror.tree}, FILESYSTEM);
+	await until('the first scan', () => again.isComplete);
+	await until('the new count', () => restarted.usedBytes === 1);
 });
 
 test('does not mirror the directory underneath a lost mount', async t => {
@@ -422,7 +384,7 @@ test('a check advances the age only once the mirror is current, and starts a sca
 test.serial(
 	'retries a file that keeps changing, which stays the only outdated path even after a full scan',
 	async t => {
-		const {mirror, follower, metadata, report} = await startFollower(t, {limitBytes: 1 << 30});
+		const {mirror, follower, metadata, report} = await startFollower(t);
 		mirror.write('busy', 'x'.repeat(5000));
 		let isBusy = true;
 		t.teardown(() => void (isBusy = false));

@@ -7,6 +7,7 @@ import {Gate} from '../../../../src/membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
 import {type ClusterNode, Mirror} from '../../../../src/store/mirror/mirror.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
+import {TreeQuota} from '../../../../src/store/mirror/quota.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 import {createStoreNode} from '../../../support/store-node.ts';
@@ -16,13 +17,17 @@ test('queues new records of any age with their inode numbers, and requests a ful
 	const changed = createDirtyQueueBuffer();
 	const options = {
 		directory,
-		limitBytes: 1 << 20,
 		isHealed: () => true,
 		onProblem: t.fail,
 		readBasis: () => t.fail(),
 		readJournals: () => t.fail(),
 	};
-	const overlay = {changed, serveMirror: () => undefined, serveMount: () => undefined};
+	const overlay = {
+		changed,
+		quota: new TreeQuota(),
+		serveMirror: () => undefined,
+		serveMount: () => undefined,
+	};
 	const mirror = new Mirror(options, overlay, () => ({
 		...createStoreNode(new Gate(), t.log),
 		state: undefined,
@@ -73,7 +78,6 @@ test('checks the mirror between decisions of the control loop, and only while th
 	let checks = 0;
 	const options = {
 		directory,
-		limitBytes: 1 << 20,
 		isHealed: () => true,
 		onProblem: t.log,
 		readBasis: async () => Promise.resolve({scanStamp: BigInt(++checks), syncEpoch: 1, isIdle: true}),
@@ -81,6 +85,7 @@ test('checks the mirror between decisions of the control loop, and only while th
 	};
 	const overlay = {
 		changed: createDirtyQueueBuffer(),
+		quota: new TreeQuota(),
 		serveMirror: () => undefined,
 		serveMount: () => undefined,
 	};

@@ -164,23 +164,21 @@ test('leaves a new directory complete or absent, and a renamed file under some n
 	}
 });
 
-test('counts a renamed file once towards the limit', async t => {
+test('keeps holes, and the data between them', async t => {
 	const mirror = new ScratchMirror(t);
-	mirror.write('a', 'x'.repeat(1000));
-	await mirror.scan({limitBytes: 1000});
-	fs.renameSync(mirror.at('a'), mirror.at('b'));
-	await mirror.scan({limitBytes: 1000});
-	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
-	fs.appendFileSync(mirror.at('b'), 'x');
-	t.like(await t.throwsAsync(mirror.scan({limitBytes: 1000})), {reason: 'too large'});
-	t.is(mirror.read('b').length, 1000);
-	fs.truncateSync(mirror.at('b'), 999);
-	fs.renameSync(mirror.at('b'), mirror.at('c'));
-	await t.throwsAsync(
-		mirror.scan({limitBytes: 1000, isTooLarge: true}),
-		undefined,
-		'it is not measured again',
-	);
+	const size = (8 << 20) + 5;
+	const offsets = {empty: [], scattered: [0, (1 << 18) - 1, (3 << 20) + 7], last: [size - 1]};
+	for (const [name, list] of Object.entries(offsets)) {
+		const fd = fs.openSync(mirror.at(name), 'w');
+		fs.ftruncateSync(fd, size);
+		for (const offset of list) fs.writeSync(fd, 'x', offset);
+		fs.closeSync(fd);
+	}
+	t.is((await mirror.scan()).bytes, 3 * size);
+	for (const name of Object.keys(offsets)) {
+		t.true(mirror.read(name) === fs.readFileSync(mirror.at(name), 'latin1'), name);
+		t.true(fs.statSync(mirror.onDisk(name)).blocks * 512 < size / 8, name);
+	}
 });
 
 test('mirrors and removes a tree deeper than PATH_MAX', async t => {

@@ -6,12 +6,16 @@ import test, {type ExecutionContext} from 'ava';
 import {type SeedDownload} from '../../../../src/store/mirror/seed.ts';
 import {FILESYSTEM, ScratchMirror, until} from '../../../support/scratch-mirror.ts';
 
+const SPARSE_BYTES = 1 << 18;
+
 /** Starts a sender with a complete mirror. */
 const startSender = async (t: ExecutionContext) => {
 	const sender = new ScratchMirror(t);
 	sender.write('d/f', 'one');
 	sender.write('d/gone', 'two');
 	sender.write('long/'.repeat(40) + 'name', 'three');
+	sender.write('sparse', '');
+	fs.truncateSync(sender.at('sparse'), SPARSE_BYTES);
 	fs.symlinkSync('/etc/passwd', sender.at('link'));
 	const follower = sender.follower();
 	follower.follow({path: sender.tree}, FILESYSTEM);
@@ -34,6 +38,7 @@ test('serves a seeded mirror without having read the mount, also after a restart
 	seeded.follow({path: join(receiver.tree, 'unreachable')}, FILESYSTEM);
 	await until('the seed', () => seeded.getMetadata(FILESYSTEM) !== undefined);
 	t.deepEqual(receiver.describeMirror(), sender.describeMirror());
+	t.true(fs.statSync(receiver.onDisk('sparse')).blocks * 512 < SPARSE_BYTES);
 	t.deepEqual(seeded.rootAttributes, follower.rootAttributes);
 	t.false(seeded.isComplete);
 	t.false(seeded.catchUp()(), 'no lease may rely on it');
@@ -81,17 +86,12 @@ for (const [name, damage] of Object.entries(FAULTS))
 		t.deepEqual(listSpooled(receiver), []);
 	});
 
-test('refuses to send a mirror that is of another filesystem, too large, or served without quorum', async t => {
+test('refuses to send a mirror that is of another filesystem, or served without quorum', async t => {
 	const {follower} = await startSender(t);
-	const request = async (filesystem: string, limitBytes: number): Promise<void> =>
-		follower.exportSeed(
-			{filesystem, limitBytes},
-			async () => Promise.resolve(),
-			new AbortController().signal,
-		);
-	await t.notThrowsAsync(request(FILESYSTEM, 1000));
-	await t.throwsAsync(request('another', 1000), {message: /not up to date/});
-	await t.throwsAsync(request(FILESYSTEM, 5), {message: /--mirror-limit/});
+	const request = async (filesystem: string): Promise<void> =>
+		follower.exportSeed({filesystem}, async () => Promise.resolve(), new AbortController().signal);
+	await t.notThrowsAsync(request(FILESYSTEM));
+	await t.throwsAsync(request('another'), {message: /not up to date/});
 	follower.isServed = true;
-	await t.throwsAsync(request(FILESYSTEM, 1000), {message: /not up to date/});
+	await t.throwsAsync(request(FILESYSTEM), {message: /not up to date/});
 });

@@ -1,0 +1,142 @@
+/** The quota of the tree, enforced by the whole pipeline over a local directory. */
+import fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {type Caller, type Entry} from '../../../src/fuse/filesystem.ts';
+import {Gate} from '../../../src/membership/gate.ts';
+import {type Generation} from '../../../src/membership/ids.ts';
+import {createFilesystem} from '../../../src/overlay/filesystem.ts';
+import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
+import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
+import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
+import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
+import {O} from '../../../src/system/posix/files.ts';
+import {cstring} from '../../../src/system/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
+
+const {EDQUOT} = Errno;
+const MIB = 1 << 20;
+const LIMIT = 8 * MIB;
+const CALLER: Caller = {
+	unique: 1n,
+	uid: process.getuid!(),
+	gid: process.getgid!(),
+	pid: 1,
+	suppGroup: undefined,
+};
+const GENERATION = 1 as Generation;
+
+const toStatus = (result: unknown): number => (isErrno(result) ? result : 0);
+
+/** Creates the operations on a directory with files of these sizes. */
+const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => {
+	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-quota-'));
+	t.teardown(() => fs.rmSync(directory, {recursive: true}));
+	const gate = new Gate();
+	const shared = createSharedState(gate.buffer, 64);
+	const tables = openTables(shared);
+	const {quota} = tables;
+	quota.setLimit(LIMIT);
+	quota.setUsageKnown(true);
+	for (const [name, size] of Object.entries(sizes)) {
+		fs.writeFileSync(join(directory, name), '');
+		fs.truncateSync(join(directory, name), size);
+		quota.add(size);
+	}
+	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
+	const attributes = Buffer.alloc(STATX_SIZE);
+	statDescriptor(fd, attributes);
+	tables.root.attach(GENERATION, attributes, false);
+	tables.directories.unpin(
+		tables.directories.add({nodeid: ROOT_NODEID, inodeGeneration: 0, generation: GENERATION}, fd),
+	);
+	gate.set({state: 'open', generation: GENERATION, epoch: 1, degraded: false, unhealed: false});
+	const noop = (): undefined => undefined;
+	const ops = createFilesystem({
+		tables,
+		checkLinkedWrite: undefined,
+		history: undefined,
+		leaseChannel: undefined,
+		connections: shared.connections,
+		replay: shared.echo,
+		invalidateAttributes: noop,
+		writeWaitMs: 100,
+		isAnswered: () => false,
+		isResent: () => false,
+		mirrorDirectory: undefined,
+		onControl: noop,
+		onDisconnect: noop,
+		onValidation: undefined,
+	});
+	const find = (name: string): number => (ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry).nodeid;
+	const truncate = (name: string, size: number, fh?: number): number =>
+		toStatus(ops.setattr(CALLER, find(name), {...EMPTY_SETATTR, fh, size: BigInt(size)}));
+	/** Returns the handle, or a negative errno. */
+	const open = (name: string, flags: number): number => {
+		const reply =
+			(flags & O.CREAT) === 0
+				? ops.open(CALLER, find(name), O.RDWR | flags, false)
+				: ops.create(CALLER, ROOT_NODEID, cstring(name), O.RDWR | flags, 0o600, 0);
+		if (isErrno(reply)) return reply;
+		const {fh} = 'open' in reply ? reply.open : reply;
+		t.teardown(() => ops.undo({fh}));
+		return fh;
+	};
+	/** Writes the last byte of a file of this size. */
+	const writeUpTo = (name: string, fh: number, size: number, flags = 0): number =>
+		toStatus(ops.write(CALLER, find(name), fh, BigInt(size - 1), flags, Buffer.from('x'), false));
+	const sizeOf = (name: string): number => fs.statSync(join(directory, name)).size;
+	return {ops, gate, quota, find, truncate, open, writeUpTo, sizeOf};
+};
+
+test('refuses every way to grow beyond the quota, including holes', t => {
+	const {ops, quota, find, truncate, open, writeUpTo, sizeOf} = setUp(t, {large: 5 * MIB, f: 1});
+	const [source, file] = ['large', 'f'].map(name => ({nodeid: find(name), fh: open(name, 0), offset: 0n}));
+	const results = [
+		truncate('f', 4 * MIB),
+		truncate('f', 4 * MIB, file!.fh),
+		writeUpTo('f', file!.fh, 4 * MIB),
+		ops.fallocate(CALLER, file!.nodeid, file!.fh, 0, 0n, BigInt(4 * MIB)),
+		ops.copyFileRange(CALLER, source!, file!, BigInt(5 * MIB)),
+		ops.link(CALLER, source!.nodeid, ROOT_NODEID, cstring('link')),
+	];
+	t.deepEqual(new Set(results), new Set([EDQUOT]));
+	t.deepEqual([sizeOf('f'), quota.usedBytes], [1, 5 * MIB + 1]);
+	t.is(truncate('f', 3 * MIB), 0);
+	t.is(writeUpTo('f', open('f', O.APPEND), 1, O.APPEND), EDQUOT);
+	t.like(ops.statfs(CALLER, ROOT_NODEID), {bfree: 0n, bavail: 0n});
+});
+
+test('at a full quota, refuses a save before it truncates, and counts freed space at once', t => {
+	const {ops, quota, truncate, open, writeUpTo, sizeOf} = setUp(t, {a: LIMIT, b: MIB, c: MIB, f: 3});
+	t.deepEqual([open('f', O.TRUNC), open('new', O.CREAT), sizeOf('f')], [EDQUOT, EDQUOT, 3]);
+	t.is(writeUpTo('f', open('f', 0), 3), 0, 'an overwrite needs no space');
+	t.is(ops.rename(CALLER, ROOT_NODEID, cstring('b'), ROOT_NODEID, cstring('c'), 0), 0);
+	t.is(ops.unlink(CALLER, ROOT_NODEID, cstring('c')), 0);
+	t.is(truncate('a', LIMIT - 4), 0);
+	t.is(quota.usedBytes, LIMIT - 1);
+	const fh = open('f', O.TRUNC);
+	t.deepEqual([writeUpTo('f', fh, MIB), writeUpTo('f', fh, MIB + 1)], [0, EDQUOT], 'a small save completes');
+});
+
+test('far beyond the quota, a large file can be rewritten up to its former size', t => {
+	const {truncate, open, writeUpTo} = setUp(t, {huge: 2 * LIMIT, a: 3 * MIB, b: 3 * MIB});
+	const [a, b] = [open('a', O.TRUNC), open('b', 0)];
+	t.is(truncate('b', 0, b), 0);
+	t.deepEqual([writeUpTo('a', a, 3 * MIB), writeUpTo('a', a, 3 * MIB + 1)], [0, EDQUOT]);
+	t.deepEqual([writeUpTo('b', b, 3 * MIB), writeUpTo('b', b, 3 * MIB + 1)], [0, EDQUOT]);
+});
+
+test('without a working mirror, limits only the size of each file', t => {
+	const {quota, truncate} = setUp(t, {a: LIMIT, f: 0});
+	quota.setUsageKnown(false);
+	t.deepEqual([truncate('f', LIMIT + 1), truncate('f', LIMIT)], [EDQUOT, 0]);
+});
+
+test('a closed gate gives EROFS although the quota is full', t => {
+	const {gate, truncate, open} = setUp(t, {a: LIMIT, f: 1});
+	gate.set({...gate.view(), state: 'refusing'});
+	t.deepEqual([truncate('f', 2), open('f', O.TRUNC)], [Errno.EROFS, Errno.EROFS]);
+});
