@@ -10,7 +10,7 @@ import {Reporter} from './api/reporter.ts';
 import {type RouteHandlers} from './api/routes.ts';
 import {createHookReporter} from './hook-reports.ts';
 import {MachineService} from './identity/service.ts';
-import {TURN_REQUEST_MS} from '../overlay/plugins/hook-turn.ts';
+import {times} from '../system/times.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {Plugins, type PluginsOptions} from './daemon-plugins.ts';
 import {createMemberLog} from './trust/audit.ts';
@@ -82,7 +82,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		peers: {
 			list: () => discovery.members().filter(({joined}) => joined !== false),
 			ask: async (peer, hook, claim) =>
-				(await dependencies.client.sendOnce(peer, '/v1/peer/hook-turn', {hook, claim}, TURN_REQUEST_MS))
+				(await dependencies.client.sendOnce(peer, '/v1/peer/hook-turn', {hook, claim}, times.turnRequestMs))
 					.state,
 		},
 		root: () => node.current?.path,

@@ -59,12 +59,24 @@ export const times = {
 	 * that. The bricks are stopped for about as long in a server set change.
 	 */
 	staleMirrorWaitMs: lostHostMs + probeTimeoutMs + tickMs,
+	/** In a hook's rollout, a node that has not responded after this long counts as last seen. */
+	turnRequestMs: lostHostMs,
+	/** A claim of a turn that has taken this long is repeated, because the claiming process may have been frozen. */
+	turnClaimMs: 2 * lostHostMs,
+	/** A turn expires unless its run starts within this time, which includes a scan that may wait for a new mount. */
+	turnStartMs: 2 * stuckMs,
+	/** The shortest interval at which a node polls the others during a rollout. */
+	turnPollMs: tickMs / 4,
+	/** Each waiting node asks all others, so that interval grows with the cluster. */
+	turnPollPerNodeMs: tickMs / 20,
 } as const;
 
 ok(times.idleProbeMs + probeTimeoutMs <= times.gateLeaseMs, 'one slow probe would close the gate (P6)');
 ok(lostHostMs + tickMs <= pingTimeoutMs, 'a lost host would be detected no sooner than a hung server (G4)');
 ok(times.failureGraceMs <= unresponsiveGraceMs, 'writes would fail while reads still wait (P6)');
 ok(times.staleMirrorWaitMs <= unresponsiveGraceMs, 'reads would wait behind a refusing gate (P4)');
+ok(times.turnRequestMs < times.turnClaimMs, 'one unreachable node would stop a rollout (P23)');
+ok(times.turnClaimMs + stuckMs <= times.turnStartMs, 'a turn would expire while its scan waits (P23)');
 ok(pingTimeoutMs % 1000 === 0 && lostHostMs % 1000 === 0, 'GlusterFS takes whole seconds');
 
 /** The user's settings that the guarantees depend on. */

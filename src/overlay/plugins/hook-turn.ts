@@ -13,13 +13,6 @@ import {times} from '../../system/times.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {withTimeout} from '../../system/util/wait.ts';
 
-/** A node that has not responded after this long counts as last seen. */
-export const TURN_REQUEST_MS = times.lostHostMs;
-/** A turn expires unless its run starts within this time, which includes a scan of the hook's files. */
-export const TURN_START_MS = 30_000;
-const POLL_MS = 250;
-/** Each waiting node asks all others, so the interval grows with the cluster. */
-const POLL_PER_NODE_MS = 50;
 /** A stopped rollout can last for days, and is polled this many times less often. */
 const STOPPED_FACTOR = 4;
 
@@ -141,9 +134,10 @@ export class HookTurn {
 	get #state(): TurnState {
 		const {limitMs, hasFailed} = this.#getHook();
 		const elapsedMs = Math.floor(this.#now() - this.#sinceMs);
-		const isClaimed = (this.#phase === 'claiming' || this.#phase === 'granted') && elapsedMs < TURN_START_MS;
-		let activeMs = isClaimed ? TURN_START_MS + limitMs - elapsedMs : 0;
-		if (this.#phase === 'running') activeMs = Math.max(limitMs - elapsedMs, 0) + TURN_REQUEST_MS;
+		const isClaimed =
+			(this.#phase === 'claiming' || this.#phase === 'granted') && elapsedMs < times.turnStartMs;
+		let activeMs = isClaimed ? times.turnStartMs + limitMs - elapsedMs : 0;
+		if (this.#phase === 'running') activeMs = Math.max(limitMs - elapsedMs, 0) + times.turnRequestMs;
 		return {activeMs, hasFailed, ticket: this.#phase === 'waiting' ? this.#ticket : 0};
 	}
 
@@ -153,7 +147,7 @@ export class HookTurn {
 
 	#getIntervalMs(): number {
 		if (!this.isWaiting && this.#seen.size === 0) return Infinity;
-		const intervalMs = Math.max(POLL_MS, POLL_PER_NODE_MS * this.#peers.list().length);
+		const intervalMs = Math.max(times.turnPollMs, times.turnPollPerNodeMs * this.#peers.list().length);
 		return this.stoppedBy.length > 0 ? STOPPED_FACTOR * intervalMs : intervalMs;
 	}
 
@@ -181,7 +175,7 @@ export class HookTurn {
 	#endClaim(): void {
 		if (this.#phase !== 'claiming') return;
 		// If this process was frozen, its requests have timed out through no fault of the other nodes.
-		const isTimely = this.#now() - this.#sinceMs < 2 * TURN_REQUEST_MS;
+		const isTimely = this.#now() - this.#sinceMs < times.turnClaimMs;
 		this.#phase = isTimely && this.#hasRoom(() => false) ? 'granted' : 'waiting';
 	}
 
@@ -204,7 +198,7 @@ export class HookTurn {
 				if (error instanceof HekafsError) return null;
 				throw error;
 			});
-			const reply = await withTimeout(request, TURN_REQUEST_MS, () => null, tasks.clock);
+			const reply = await withTimeout(request, times.turnRequestMs, () => null, tasks.clock);
 			const [last, atMs] = [this.#seen.get(uuid) ?? {...NO_TURN, atMs: askedMs}, this.#now()];
 			// A claim that has arrived meanwhile can be newer than the reply.
 			if (last.atMs > askedMs) return;

@@ -1,8 +1,9 @@
 /** The rollout protocol on a simulated clock and network. */
 import test from 'ava';
 import {type NodeUuid} from '../../../../src/membership/ids.ts';
-import {HookTurn, TURN_REQUEST_MS, TURN_START_MS} from '../../../../src/overlay/plugins/hook-turn.ts';
+import {HookTurn} from '../../../../src/overlay/plugins/hook-turn.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
+import {times} from '../../../../src/system/times.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {sleep, startInterval} from '../../../../src/system/util/wait.ts';
 import {FakeClock, SeededRandom} from '../../../support/fake-clock.ts';
@@ -10,7 +11,7 @@ import {FakeClock, SeededRandom} from '../../../support/fake-clock.ts';
 const LIMIT_MS = 60_000;
 const HOUR_MS = 3_600_000;
 /** Enough for a few turns with a node that does not respond. */
-const TURNS_MS = 10 * TURN_REQUEST_MS;
+const TURNS_MS = 10 * times.turnRequestMs;
 
 /** Creates nodes whose hook starts when it `isDue` and has its turn. */
 const simulate = (count: number, parallel = 1, seed = 1) => {
@@ -177,7 +178,7 @@ test('a node that is cut off during its run delays the others until that run mus
 	await waitForStarts(1);
 	nodes[0]!.link = 'cut';
 	change(false, nodes.slice(1));
-	await waitForStarts(3, TURN_START_MS + LIMIT_MS + TURNS_MS);
+	await waitForStarts(3, times.turnStartMs + LIMIT_MS + TURNS_MS);
 	t.is(log.peak, 1);
 });
 
@@ -188,7 +189,7 @@ test('a turn that is not used in time expires', async t => {
 	await clock.until(() => !turn.isWaiting, TURNS_MS, 'the turn is granted');
 	nodes[1]!.runMs = HOUR_MS;
 	change(false, nodes.slice(1));
-	await waitForStarts(1, TURN_START_MS + TURNS_MS);
+	await waitForStarts(1, times.turnStartMs + TURNS_MS);
 	t.deepEqual(log.starts, [1]);
 	t.false(turn.take());
 });
@@ -214,7 +215,7 @@ test('a node that was frozen while it claimed its turn asks again', async t => {
 			canRun: () => true,
 			list: () => [{uuid: 'node1' as NodeUuid}],
 			async ask(_node, _hook, claim) {
-				if (claim !== undefined && ++claims === 1) frozenMs = TURN_START_MS / 2;
+				if (claim !== undefined && ++claims === 1) frozenMs = times.turnStartMs / 2;
 				return Promise.resolve(null);
 			},
 		},
