@@ -190,6 +190,9 @@ nativeTest(
 			'echo 3 >>mnt/p/a.pid; mkdir mnt/p/run',
 		);
 		t.is(await sh('cat mnt/p/f mnt/p/a.pid; rm -r mnt/p/a.pid mnt/p/run'), 'three\n1\n2\n3\n');
+		const {id} = await json(`mkdir src/p/d; touch src/p/d/f; ${excluding} --yes`);
+		await sh(`touch mnt/p/d/b.pid; hfs undo ${id} --yes --force`);
+		t.is(await sh('ls mnt/p/d; rm -r src/p/d mnt/p/d'), 'b.pid\n');
 		t.regex(await sh('hfs apply src "$PWD/mnt/" --delete --dry-run', 6), /--no-preserve-root/);
 		const limited = 'hfs apply src . --delete --no-preserve-root --dry-run --max-delete';
 		t.regex(await sh(`${limited} 0`, 6), /remove 1 entry, but --max-delete is 0:\s+elsewhere/);

@@ -8,6 +8,7 @@ import {type Command} from 'commander';
 import {type StatusReport} from '../../membership/report.ts';
 import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
+import {FRAME_MAX_BYTES} from '../../store/journal/format.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {compileExclusions} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
@@ -17,7 +18,7 @@ import {toRootRelativePath} from '../../system/util/paths.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
-import {formatCount} from '../format.ts';
+import {formatCount, formatSize} from '../format.ts';
 import {createPainter} from '../terminal.ts';
 import {
 	planApply,
@@ -168,6 +169,17 @@ const parseMaxDelete = (text: string): number => {
 	throw new HekafsError('HEKAFS_USAGE', `invalid --max-delete '${text}': expected a number`);
 };
 
+/** The patterns share one frame of the journal with a record's paths. */
+const EXCLUDE_MAX_BYTES = FRAME_MAX_BYTES / 2;
+
+const addExclusion = (pattern: string, earlier: readonly string[] = []): readonly string[] => {
+	const patterns = [...earlier, pattern];
+	if (Buffer.byteLength(JSON.stringify(patterns)) <= EXCLUDE_MAX_BYTES) return patterns;
+	throw new HekafsError('HEKAFS_USAGE', `the patterns of --exclude exceed ${formatSize(EXCLUDE_MAX_BYTES)}`, {
+		remedy: 'Use wildcards, or exclude whole directories.',
+	});
+};
+
 /** Registers `hfs_config apply`. */
 export const registerApply: RegisterCommand = (program, context) => {
 	addReviewOptions(program.command('apply'))
@@ -187,7 +199,7 @@ export const registerApply: RegisterCommand = (program, context) => {
 		.option(
 			'--exclude <pattern>',
 			'leave paths alone that match this gitignore(5) pattern; may be repeated',
-			(pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
+			addExclusion,
 		)
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
 		.option('--widen', 'let --perms and .hekafs-access give group and others more access to existing files')
@@ -231,7 +243,7 @@ export const registerUndo: RegisterCommand = (program, context) => {
 			`
 Paths that conflict with later changes are named and skipped. The exit code is
 then 3, or 6 if nothing else can be reverted. --force discards those changes,
-including new files in a directory that is removed.
+including new files in a directory that is removed, unless apply excluded them.
 
 Example: revert a deployment
   hfs_config undo 5b1c07e2d94a --wait`,

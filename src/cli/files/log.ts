@@ -33,6 +33,7 @@ const lineSchema = z.object({
 			message: z.string(),
 			changes: z.number(),
 			beforeMs: z.number(),
+			exclude: z.array(z.string()).optional(),
 		})
 		.optional(),
 	kind: z.string(),

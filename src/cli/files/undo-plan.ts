@@ -80,10 +80,17 @@ const isWider = (one: ScannedFile | undefined, other: ScannedFile | undefined): 
 	other?.kind === 'directory' &&
 	((one.mode & ~other.mode & 0o077) !== 0 || one.uid !== other.uid || one.gid !== other.gid);
 
-/** Whether an entry is outside a deployment of `top`, so that its reversal neither removes it nor counts it as a conflict. */
-const isOutside = (top: BytePath, path: BytePath): boolean =>
-	!isWithin(path, top) ||
-	[path, ...listAncestors(path)].some(each => !isWithin(top, each) && isUnmanaged(each));
+/** Returns a test for the entries that are no part of a deployment, which its reversal neither removes nor counts as conflicts. */
+const compileIsForeign = async (
+	{top, exclude}: Pick<Proposal, 'top' | 'exclude'>,
+	current: TreeScan,
+): Promise<(path: BytePath) => boolean> => {
+	const isExcluded = await compileExclusions(top, exclude);
+	return path =>
+		!isWithin(path, top) ||
+		isExcluded(path, current.get(path)!.kind === 'directory') ||
+		[path, ...listAncestors(path)].some(each => !isWithin(top, each) && isUnmanaged(each));
+};
 
 /**
  * Omits from a reversal the conflicting paths, the directories that would not be empty, and the entries that would have
@@ -228,12 +235,11 @@ export const prepareRollback = (
 			{root: proposal.source, entries: await scanTree(proposal.source, {signal, includes})},
 			{root: source, entries: proposed},
 		];
-		const isExcluded = await compileExclusions(proposal.top, proposal.exclude);
 		const {changes, left} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
 			{current, past: proposed},
 			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}], signal)),
-			path => isOutside(proposal.top, path) || isExcluded(path, current.get(path)!.kind === 'directory'),
+			await compileIsForeign(proposal, current),
 		);
 		return {
 			top: proposal.top,
@@ -269,7 +275,7 @@ export const planUndo = async (
 		const own = all.filter(change => logged.has(displayPath(change.path)));
 		const paths = new Set(own.map(change => change.path));
 		const parents = new Set([...paths].flatMap(listAncestors));
-		const isForeign = (path: BytePath): boolean => isOutside(toBytePath(Buffer.from(note.top)), path);
+		const isForeign = await compileIsForeign({...note, top: toBytePath(Buffer.from(note.top))}, scan);
 		const isNeeded = ({what, path}: RestoreAction): boolean =>
 			paths.has(path) ||
 			(what === 'make' && parents.has(path)) ||

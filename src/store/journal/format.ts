@@ -167,6 +167,8 @@ export interface TransactionNote {
 	readonly changes: number;
 	/** A wall time after all earlier changes to its paths and before the commit, in ms since the epoch. */
 	readonly beforeMs: number;
+	/** The patterns of `apply --exclude`; see `compileExclusions`. They can be long, so only the first record has them. */
+	readonly exclude?: readonly string[] | undefined;
 }
 
 /** A user request that changed the filesystem, or attempted to. */

@@ -20,7 +20,10 @@ export interface RequestedChange {
 	readonly linkOf?: BytePath | undefined;
 }
 
-export interface TransactionRequest extends Pick<TransactionNote, 'verb' | 'top' | 'author' | 'message'> {
+export interface TransactionRequest extends Pick<
+	TransactionNote,
+	'verb' | 'top' | 'author' | 'message' | 'exclude'
+> {
 	/** Of hfs_config. */
 	readonly pid: number;
 	/** A private local directory that stands for the root, and has the new entries with their attributes. */
@@ -32,12 +35,10 @@ export interface TransactionRequest extends Pick<TransactionNote, 'verb' | 'top'
 	/** The `formatStamp` of each existing path on which the changes are based, including their directories. */
 	readonly expected: ReadonlyArray<readonly [BytePath, string]>;
 	/**
-	 * `tree`: fail if an expected path has changed, or a name was added below `top`. `paths`: fail if a changed path or
-	 * one of its directories has. `skip`: omit the changes of those paths instead.
+	 * `tree`: fail if an expected path has changed, or a name was added below `top`, unless it is excluded. `paths`: fail
+	 * if a changed path or one of its directories has. `skip`: omit the changes of those paths instead.
 	 */
 	readonly conflicts: 'tree' | 'paths' | 'skip';
-	/** Patterns for `compileExclusions`. `tree` ignores changes of the paths that they match. */
-	readonly exclude?: readonly string[] | undefined;
 }
 
 /** Holds the locks of the hfs_* scripts. A transaction must neither break a lock nor bring one back. */

@@ -48,7 +48,7 @@ const describeEntry = (entry: CommitEntry): EntryRecord => {
 /** Returns one record per entry, without its counter. The contents of a directory are removed before it. */
 export const toJournalRecords = ({
 	entries,
-	note,
+	note: {exclude, ...note},
 	pid,
 }: TransactionManifest): ReadonlyArray<Omit<JournalRecord, 'counter'>> => {
 	const common = {
@@ -59,12 +59,15 @@ export const toJournalRecords = ({
 		errno: 0,
 		writes: 0,
 		bytes: 0,
-		transaction: note,
 	};
 	return [
 		...entries.filter(({after}) => after === null).reverse(),
 		...entries.filter(({after}) => after !== null),
-	].map(entry => ({...common, ...describeEntry(entry)}));
+	].map((entry, i) => ({
+		...common,
+		...describeEntry(entry),
+		transaction: i === 0 && exclude ? {...note, exclude} : note,
+	}));
 };
 
 /**

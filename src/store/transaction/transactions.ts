@@ -253,10 +253,10 @@ export class Transactions {
 				};
 			});
 		if (entries.length === 0) return {conflicts: [...skipped]};
-		const {verb, top, author, message, pid, times} = request;
+		const {verb, top, author, message, exclude, pid, times} = request;
 		const beforeMs = Math.floor((await history.now()) - history.clock.leadMs);
 		const hasLinks = entries.some(({path}) => found.has(path) && countLinks(found.get(path)!) > 1);
-		const note = {id: transaction.id, verb, top, author, message, changes: entries.length, beforeMs};
+		const note = {id: transaction.id, verb, top, author, message, changes: entries.length, beforeMs, exclude};
 		return {manifest: {note, pid, times, hasLinks, entries}, conflicts: [...skipped]};
 	}
 

@@ -7,6 +7,7 @@ import {fileURLToPath} from 'node:url';
 import ava, {type ExecutionContext} from 'ava';
 import {type ControlRequest} from '../../../../src/cluster/api/control-endpoints.ts';
 import {type HookReport} from '../../../../src/cluster/hook-reports.ts';
+import {FRAME_MAX_BYTES} from '../../../../src/store/journal/format.ts';
 import {NODE_A, recordingControl, REPORT, startNode} from '../../../support/http-node.ts';
 
 const test = ava.serial;
@@ -52,6 +53,7 @@ const start = async (t: ExecutionContext) => {
 		message: '',
 		changes: commits[id - 1]!.request.changes.length,
 		beforeMs: COMMIT_MS - 1,
+		exclude: commits[id - 1]!.request.exclude,
 	});
 	const node = await startNode({
 		report: () => {
@@ -262,6 +264,21 @@ test('undo --force leaves .git alone', async t => {
 	sh('mkdir mnt/p/d/.git; echo kept | tee mnt/p/d/added >mnt/p/d/.git/HEAD');
 	await hfs('undo 1 --yes --force', 0);
 	t.is(list(), 'a:old\nb:old\nc:old\nd/.git/HEAD:kept\ngone:old\n');
+});
+
+for (const undo of ['undo 1 --yes', 'undo 1 --yes --force'])
+	test(`${undo} leaves the paths alone that the deployment has excluded`, async t => {
+		const {sh, hfs, list} = await start(t);
+		sh(RELEASE);
+		await hfs(`${APPLY} --exclude *.pid --exclude /d/run/`, 0);
+		sh('cd mnt/p/d; mkdir run; echo 1 | tee a.pid >run/state');
+		await hfs(undo, 0);
+		t.is(list(), 'a:old\nb:old\nc:old\nd/a.pid:1\nd/run/state:1\ngone:old\n');
+	});
+
+test('apply refuses more exclusions than the journal can record', async t => {
+	const {hfs} = await start(t);
+	t.regex(await hfs(`${APPLY} --exclude ${'x'.repeat(FRAME_MAX_BYTES)}`, 2), /--exclude exceed 32\.0 KiB/);
 });
 
 test('excluded files and those outside PATH are no conflicts for a rollback', async t => {
