@@ -5,13 +5,12 @@
 set -eu
 here=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")" && pwd)
 
-play() { # play WHAT DEB INVENTORY [PLAYBOOK [OPTION]…]: the playbook must succeed; its output is in $work/played
+play() { # play WHAT DEB INVENTORY [PLAYBOOK [OPTION]…]: the playbook must exit with $expected, by default 0; its output is in $work/played
+	local code=0
 	PYTHONDONTWRITEBYTECODE=1 ANSIBLE_NOCOLOR=1 ANSIBLE_HOST_KEY_CHECKING=False ANSIBLE_LOCAL_TEMP=$work/ansible ANSIBLE_SSH_TRANSFER_METHOD=piped \
 		timeout --kill-after=10 1200 ansible-playbook -v -i "$work/$3" -e "hekafs_deb=$work/debs/$2" -e "ansible_ssh_executable=$work/enter" \
-		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/${4:-hekafs.yml}" "${@:5}" >"$work/played" 2>&1 </dev/null || {
-		echo "✘ $1" && cat "$work/played"
-		exit 1
-	}
+		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/${4:-hekafs.yml}" "${@:5}" >"$work/played" 2>&1 </dev/null || code=$?
+	if [ $code != "${expected:-0}" ]; then echo "✘ $1" && cat "$work/played" && exit 1; fi
 	if grep 'hekafs1[.]' "$work/played"; then echo "✘ $1: the output contains a token" && exit 1; fi
 	echo "✔ $1"
 }
@@ -71,8 +70,23 @@ deploy "the directory is deployed" --diff
 printed "one host reports a change" 1 'changed=1'
 must "h2 has the new release and its message" h2 'cd /etc/hekafs/proxy && grep new routes && grep new key && [ ! -e extra ] && hfs_config log | grep "new routes"'
 must "a status file is added" h1 'echo 1 >/etc/hekafs/proxy/proxy.pid'
-deploy "the deployment runs again" -e '{"hekafs_deploy_exclude": ["*.pid"], "hekafs_deploy_max_delete": 0}'
-unchanged "nothing is deployed twice"
+chmod 755 "$work/proxy/routes"
+chmod 644 "$work/proxy/key"
+deploy "the deployment runs again" -e '{"hekafs_deploy_exclude": ["*.tmp", "*.pid"], "hekafs_deploy_no_executability": true}'
+unchanged "the status file and the executable bit are left alone"
+expected=2 deploy "too many removals are refused" -e hekafs_deploy_max_delete=0
+printed "the error names the limit" 1 '^fatal.*--max-delete is 0'
+deploy "the modes are deployed" -e 'hekafs_deploy_perms=true hekafs_deploy_widen=true'
+must "h2 has the wider mode" h2 '[ "$(stat -c %a /etc/hekafs/proxy/key)" = 644 ]'
+deploy "removals in the root are previewed" --check -e 'hekafs_deploy_dest=/etc/hekafs hekafs_deploy_no_preserve_root=true'
+must "h2 has a hook that is slow on a bad release" h2 'mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d/hooks.d &&
+	printf "#!/bin/sh\n# hekafs-paths: proxy/*\n! grep bad /etc/hekafs/proxy/routes || sleep 30\n" >.slow && chmod 755 .slow && mv .slow slow &&
+	timeout 60 sh -c "until hfs_config plugins | grep -E \"^slow +ready +1\"; do sleep 0.2; done"'
+echo bad-route >"$work/proxy/routes"
+expected=2 deploy "a bad release times out" -e 'hekafs_deploy_rollback_on_failure=true hekafs_deploy_timeout=3s'
+printed "the error names the rollback" 1 '^fatal.*the change was rolled back'
+unchanged "a rollback counts as no change"
+must "h2 has the previous release" h2 'grep new-route /etc/hekafs/proxy/routes && rm /etc/hekafs.d/hooks.d/slow'
 play "h3 is retired" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'
 play "h3 is removed" first.deb removed
