@@ -6,7 +6,7 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {ADMIN_ENV, createAdmin} from '../support/cluster/admin.ts';
-import {type DiagnosisJson} from '../../src/cli/inspect/doctor.ts';
+import {type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
 import {type Finding} from '../../src/cli/doctor/finding.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
@@ -15,13 +15,13 @@ const BIN = '/srv/bin';
 const {PATH} = ADMIN_ENV;
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
-const diagnose = async (host: Host): Promise<DiagnosisJson & {readonly exitCode: number | null}> => {
+const diagnose = async (host: Host): Promise<Diagnosis & {readonly exitCode: number | null}> => {
 	const {exitCode, stdout, stderr} = await host.exec(['hfs_config', 'doctor', '--json'], {
 		timeoutMs: 150_000,
 		env: {PATH},
 	});
 	if (stdout === '') throw new Error(`no diagnosis: ${stderr}`);
-	return {...(JSON.parse(stdout) as DiagnosisJson), exitCode};
+	return {...(JSON.parse(stdout) as Diagnosis), exitCode};
 };
 
 /** Waits until the previous faults have no effects left and the doctor has no findings on any node. */

@@ -31,7 +31,7 @@ export interface CatalogueEntry {
 	/** Whether writes are refused, the filesystem is degraded but writable, or the reason only accompanies others. */
 	readonly reason?: 'refusing' | 'degraded' | 'detail';
 	readonly finding?: readonly [check: CheckName, severity: Severity, why: string];
-	/** The code's row in docs/guides/TROUBLESHOOTING.md, in Markdown. */
+	/** The code's row in docs/guides/TROUBLESHOOTING.md, in Markdown. The doctor prints the remedy of a finding. */
 	readonly help: readonly [cause: string, remedy: string];
 }
 
@@ -39,7 +39,7 @@ export interface CatalogueEntry {
 export const CATALOGUE = {
 	'config-invalid': {
 		finding: ['settings', 'problem', 'hekafsd cannot start with invalid settings'],
-		help: ['A setting is invalid.', '`hekafsd --check-config`.'],
+		help: ['A setting is invalid.', 'Correct or remove the setting.'],
 	},
 	'state-invalid': {
 		finding: ['settings', 'problem', 'hekafsd cannot start without a valid state file'],
@@ -69,11 +69,17 @@ export const CATALOGUE = {
 	},
 	'key-invalid': {
 		finding: ['keys', 'problem', 'hekafsd does not start, and GlusterFS cannot make new connections'],
-		help: ['`node.pem` is corrupt.', 'Move it away, restart, rejoin.'],
+		help: [
+			'`node.pem` is corrupt.',
+			'Move it away, restart `hekafsd`, and [join](NODES.md#adding-a-node) again.',
+		],
 	},
 	'keyring-invalid': {
 		finding: ['keys', 'problem', 'hekafsd cannot start without a valid keyring'],
-		help: ['`keyring.json` is corrupt.', 'Move it away, restart, rejoin.'],
+		help: [
+			'`keyring.json` is corrupt.',
+			'Move it away, restart `hekafsd`, and [join](NODES.md#adding-a-node) again.',
+		],
 	},
 	'keyring-differs': {
 		finding: ['keys', 'warning', 'one of the two nodes may still trust a node that was removed'],
@@ -85,11 +91,14 @@ export const CATALOGUE = {
 	},
 	'fuse-missing': {
 		finding: ['fuse', 'problem', 'neither hekafsd nor GlusterFS can mount a filesystem'],
-		help: ['`/dev/fuse` is unusable.', '`modprobe fuse`.'],
+		help: ['`/dev/fuse` is unusable.', 'Load the module and create the device.'],
 	},
 	'fuse-time-limit': {
 		finding: ['fuse', 'warning', 'slow operations fail instead of completing'],
-		help: ['A kernel FUSE timeout is set.', 'Unset it, then `hfs_config remount`.'],
+		help: [
+			'A kernel FUSE timeout is set.',
+			'Unset it, also in `/etc/sysctl.d`. Lock waits stay limited until `hekafsd` is stopped.',
+		],
 	},
 	'disk-full': {
 		reason: 'degraded',
@@ -132,11 +141,14 @@ export const CATALOGUE = {
 	},
 	'glusterfs-untested': {
 		finding: ['programs', 'warning', 'failure handling has not been tested with this version'],
-		help: ['GlusterFS is not 10.3 or 11.1.', 'Install one of these.'],
+		help: ['GlusterFS is not 10.3 or 11.1.', 'Install a tested version, but do not downgrade.'],
 	},
 	'ipv6-disabled': {
 		finding: ['glusterd', 'problem', 'other nodes cannot probe or reach this node over IPv6'],
-		help: ['The node needs IPv6, but listens only on IPv4.', 'Set `inet6` in glusterd.vol.'],
+		help: [
+			'The node needs IPv6, but listens only on IPv4.',
+			'Set `inet6` in glusterd.vol, and restart both daemons.',
+		],
 	},
 	'glusterd-down': {
 		finding: ['glusterd', 'problem', 'the list of peers is unavailable, so no server can join or leave'],
@@ -155,7 +167,10 @@ export const CATALOGUE = {
 			'warning',
 			'the filesystem works, but glusterd cannot reach these peers, so no node can be added',
 		],
-		help: ["glusterd has a node's old address.", '`hfs_config repair-glusterd`.'],
+		help: [
+			"glusterd has a node's old address.",
+			'`hfs_config repair-glusterd`, which also restarts the bricks of data volumes.',
+		],
 	},
 	'hekafsd-down': {
 		finding: ['hekafsd', 'problem', 'nothing is mounted, and the brick of this node counts as down'],
@@ -186,7 +201,7 @@ export const CATALOGUE = {
 	},
 	'route-blocked': {
 		finding: ['routes', 'problem', 'this node cannot send anything to that node'],
-		help: ['A route rejects traffic to a node.', '`ip route del`.'],
+		help: ['A route rejects traffic to a node.', 'Delete the route.'],
 	},
 	'packet-loss': {
 		finding: ['routes', 'problem', 'connections stall and break, which delays writes on all nodes'],
@@ -199,7 +214,7 @@ export const CATALOGUE = {
 		finding: ['routes', 'problem', 'a connection stalls as soon as it sends a packet that is too large'],
 		help: [
 			'A path drops full-size packets, or nodes on one network have different MTUs.',
-			'Use one MTU throughout.',
+			'Use one MTU on all nodes, switches and tunnels.',
 		],
 	},
 	'link-down': {
@@ -234,11 +249,11 @@ export const CATALOGUE = {
 	},
 	'peer-down': {
 		finding: ['ports', 'problem', 'its brick counts as down, and it misses changes of the server set'],
-		help: ["A peer's `hekafsd` is not running.", 'Start it.'],
+		help: ["A peer's `hekafsd` is not running.", 'Start it, or run `hfs_config doctor` there.'],
 	},
 	'port-blocked': {
 		finding: ['ports', 'problem', 'these ports must be open in both directions between all nodes'],
-		help: ['A firewall blocks a port.', 'Open it, also in the saved rules.'],
+		help: ['A firewall blocks a port.', 'Open it, also in the saved rules and between the nodes.'],
 	},
 	'port-in-use': {
 		reason: 'degraded',
@@ -251,11 +266,11 @@ export const CATALOGUE = {
 	},
 	'glusterfs-differs': {
 		finding: ['versions', 'warning', 'this combination of GlusterFS versions has not been tested'],
-		help: ['Nodes run an untested mix of versions.', 'Install 10.3 or 11.1.'],
+		help: ["A member's GlusterFS is not 10.3 or 11.1.", 'Install a tested version, but do not downgrade.'],
 	},
 	'hekafs-differs': {
 		finding: ['versions', 'warning', 'the server set must not be changed while versions differ'],
-		help: ['HekaFS versions differ.', 'Upgrade the older nodes.'],
+		help: ['HekaFS versions differ.', 'Upgrade the older nodes, one at a time.'],
 	},
 	'validators-differ': {
 		finding: ['versions', 'warning', 'content that one node rejects can be written through another'],
@@ -267,7 +282,7 @@ export const CATALOGUE = {
 			'problem',
 			'GlusterFS stores its metadata in these attributes, so no brick can be created there',
 		],
-		help: ['The brick directory lacks `trusted.*` attributes.', 'Use ext4 or XFS.'],
+		help: ['The brick directory lacks `trusted.*` attributes.', 'Move `--brick-dir` to ext4 or XFS.'],
 	},
 	'brick-not-durable': {
 		finding: [
@@ -311,7 +326,7 @@ export const CATALOGUE = {
 			'warning',
 			'processes that access it may hang, and it shows files of an older server set',
 		],
-		help: ['A stale mount remains.', '`umount -l`.'],
+		help: ['A stale mount remains.', 'Unmount it.'],
 	},
 	'no-filesystem': {
 		reason: 'refusing',

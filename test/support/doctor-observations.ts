@@ -1,6 +1,6 @@
 /** The doctor's observations of a healthy three-node cluster, for tests to modify. */
-import {diagnose} from '../../src/cli/doctor/diagnose.ts';
-import {type Finding} from '../../src/cli/doctor/finding.ts';
+import {diagnose, type Diagnosis} from '../../src/cli/doctor/diagnose.ts';
+import {type CheckItem, createFinding, type Finding} from '../../src/cli/doctor/finding.ts';
 import {type MemberObservation, type Observations, type Observed} from '../../src/cli/doctor/observations.ts';
 import {type Reason} from '../../src/membership/reason.ts';
 import {type ReachResponse} from '../../src/membership/reach.ts';
@@ -8,12 +8,9 @@ import {type StatusReport} from '../../src/membership/report.ts';
 import {NODE_A, NODE_B, NODE_C, REPORT} from './http-node.ts';
 
 /** Wraps a successful observation. */
-export const asObserved = <T>(value: T): Observed<T> => ({kind: 'seen', value});
+export const asObserved = <T>(value: T): Observed<T> => ({value});
 /** Builds a failed observation. */
-export const asUnobserved = (problem: string): {readonly kind: 'unseen'; readonly problem: string} => ({
-	kind: 'unseen',
-	problem,
-});
+export const asUnobserved = (problem: string): {readonly problem: string} => ({problem});
 
 export const REACH: ReachResponse = {
 	called: 'alpha',
@@ -58,53 +55,22 @@ const member = (uuid: typeof NODE_A, name: string, brick: boolean): MemberObserv
 export const BETA = member(NODE_B, 'beta', true);
 export const GAMMA = member(NODE_C, 'gamma', false);
 
-const disk = {
-	purpose: 'state',
-	path: '/var/lib/hekafs',
-	device: '1',
-	freeBytes: 1e10,
-	totalBytes: 2e10,
-	freeInodes: 1e6,
-	totalInodes: 2e6,
-	rotatedLogs: [],
-};
-
 export const HEALTHY: Observations = {
 	self: {
 		uuid: NODE_A,
 		hostname: 'alpha',
 		run: '/run/hekafs',
 		runIsDefault: true,
-		hasApt: true,
 		backend: 'gluster',
 		httpPort: 8080,
-		brickPort: 24_100,
 		units: [],
-		address: '10.0.0.1',
-		addresses: ['10.0.0.1'],
-		firewall: {kind: 'none', chains: []},
 	},
-	settings: [],
-	fuse: asObserved('usable'),
-	requestLimits: asObserved({defaultS: 0, maxS: 0}),
-	hekafsd: asObserved({kind: 'running'}),
+	localAddress: '10.0.0.1',
+	localAddresses: ['10.0.0.1'],
+	firewall: {kind: 'none', chains: []},
 	report: asObserved(doctorReport({})),
 	state: asObserved(null),
-	keys: asObserved({kind: 'member'}),
-	hasOpenssl: asObserved(true),
-	glusterd: asObserved({kind: 'running'}),
-	programs: asObserved([{name: 'glusterfs', files: [{path: '/usr/sbin/glusterfs', version: '10.3'}]}]),
-	disks: [asObserved(disk)],
-	xattr: asObserved({
-		path: '/var/lib/hekafs/bricks',
-		trusted: true,
-		type: 'ext4',
-		blockBytes: 4096,
-		emptyMount: false,
-	}),
-	oversizedPaths: [],
-	staleMounts: asObserved([]),
-	fileMounts: asObserved([]),
+	keys: {kind: 'member'},
 	names: [
 		{name: 'alpha', node: null, addresses: ['10.0.0.1'], problem: ''},
 		{name: 'beta', node: NODE_B, addresses: ['10.0.0.2'], problem: ''},
@@ -115,17 +81,16 @@ export const HEALTHY: Observations = {
 		{node: NODE_B, name: 'beta', ip: '10.0.0.2', holders: [NODE_B]},
 		{node: NODE_C, name: 'gamma', ip: '10.0.0.3', holders: [NODE_C]},
 	],
-	occupiedPorts: asObserved([]),
+	occupiedPorts: [],
 	routes: asObserved([]),
-	listening: asObserved([8080, 24_100]),
-	outboundRoute: asObserved({device: 'eth0', address: '10.0.0.1'}),
+	listening: [8080, 24_100],
+	ipv4Only: [],
 	members: asObserved([BETA, GAMMA]),
 };
-export const DISK = disk;
 
 /** Returns the codes of the findings for HEALTHY with these changes. */
-export const findingCodes = (changes: Partial<Observations>): string[] =>
-	diagnose({...HEALTHY, ...changes}).findings.map(({code}) => code);
+export const findingCodes = (changes: Partial<Observations>, ...local: readonly CheckItem[]): string[] =>
+	diagnose({...HEALTHY, ...changes}, local).findings.map(({code}) => code);
 /** Returns the finding for HEALTHY with these changes. @throws Unless there is exactly one. */
 export const onlyFinding = (changes: Partial<Observations>): Finding => {
 	const {findings} = diagnose({...HEALTHY, ...changes});
@@ -143,3 +108,10 @@ export const failedPort = (result: 'silent' | 'refused' | 'failed' | 'unresolved
 	result,
 	problem: 'because',
 });
+
+/** Lists the names of the checks that have passed. */
+export const listPassed = ({checks}: Diagnosis): string[] =>
+	checks.flatMap(({name, result}) => (result === 'passed' ? [name] : []));
+
+/** A warning from the checks of the machine. */
+export const STALE_MOUNT = createFinding('mount-leftover', '/m', '/m is mounted');

@@ -4,24 +4,26 @@ import {summarizeError} from '../../system/errors.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {withTimeout} from '../../system/util/wait.ts';
 
+/** Timeout of one probe, which may run several commands. */
+const PROBE_TIMEOUT_MS = 20_000;
+
 /**
- * Runs a probe with a timeout. Never rejects: a failure or timeout becomes an `unseen` result. The probe is not
+ * Runs a probe with a timeout. Never rejects: a failure or timeout becomes a `problem`. The probe is not
  * cancelled.
  * @param label Prefix of the failure text, such as `disks`.
  */
 export const runProbe = async <T>(
 	label: string,
-	timeoutMs: number,
 	probe: () => Promise<T>,
+	timeoutMs = PROBE_TIMEOUT_MS,
 ): Promise<Observed<T>> => {
 	try {
-		const seen = probe().then((value): Observed<T> => ({kind: 'seen', value}));
+		const seen = probe().then((value): Observed<T> => ({value}));
 		return await withTimeout(seen, timeoutMs, (): Observed<T> => ({
-			kind: 'unseen',
 			problem: `${label}: timed out after ${timeoutMs / 1000} s`,
 		}));
 	} catch (error) {
-		return {kind: 'unseen', problem: `${label}: ${summarizeError(error)}`};
+		return {problem: `${label}: ${summarizeError(error)}`};
 	}
 };
 

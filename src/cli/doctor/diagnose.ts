@@ -1,14 +1,13 @@
-/** Turns observations into a diagnosis. Pure; never throws. */
-import {parseNodeUuid} from '../../membership/ids.ts';
-import {checkAddressFamily} from './examine-address-family.ts';
-import {checkMachine, combineResults} from './examine-machine.ts';
-import {checkMembers} from './examine-members.ts';
-import {checkReasons} from './examine-reasons.ts';
-import {checkReports} from './examine-reports.ts';
-import {checkKeys} from './examine-trust.ts';
-import {type Finding, type UncheckedItem} from './finding.ts';
-import {type Observations} from './observations.ts';
+/** Turns observations into a diagnosis. Does no I/O, and never throws. */
 import {type CheckName, DOCTOR_CHECKS, FINDING_CODES} from '../../membership/catalogue.ts';
+import {parseNodeUuid} from '../../membership/ids.ts';
+import {groupBy} from '../../system/util/group-by.ts';
+import {checkAddressFamily, checkNames} from './examine-addresses.ts';
+import {checkRoutes} from './examine-links.ts';
+import {checkMembers} from './examine-members.ts';
+import {checkReasons, checkReports} from './examine-reports.ts';
+import {type CheckItem, type Finding, type UncheckedItem} from './finding.ts';
+import {type Observations} from './observations.ts';
 
 type DiagnosedCode = Finding['code'];
 
@@ -64,81 +63,81 @@ const selectRootCauses = (findings: readonly Finding[]): readonly Finding[] => {
 	});
 };
 
-/** Several nodes may produce the same entry. */
-const deduplicateUnchecked = (unchecked: readonly UncheckedItem[]): readonly UncheckedItem[] =>
-	unchecked.filter(
-		(item, i) => unchecked.findIndex(({check, text}) => check === item.check && text === item.text) === i,
-	);
-
+/** The stable output of `doctor --json` (docs/reference/INTERFACE.md). */
 export interface Diagnosis {
+	readonly format: 1;
+	/** When the checks finished. */
+	readonly time: string;
+	readonly node: {readonly uuid: string | null; readonly hostname: string};
+	/** `incomplete`: no findings, but some checks could not run. */
+	readonly result: 'healthy' | 'incomplete' | 'warnings' | 'problems';
+	/** The checks that apply to this node's backend, in display order. */
+	readonly checks: ReadonlyArray<{
+		readonly name: CheckName;
+		readonly result: 'passed' | 'findings' | 'incomplete';
+	}>;
 	/** The doctor's own findings, with causes before their consequences, and then the nodes' reasons. */
 	readonly findings: readonly Finding[];
 	readonly unchecked: readonly UncheckedItem[];
-	/** The checks that apply to this node's backend, in display order. */
-	readonly applicable: readonly CheckName[];
-	/** The checks that ran completely and found nothing. */
-	readonly passed: readonly CheckName[];
-	/** `incomplete`: no findings, but some checks could not run. */
-	readonly result: 'healthy' | 'incomplete' | 'warnings' | 'problems';
 }
 
 /** Merges a finding that several members report into one, so that there is one command to paste. */
 const mergeDuplicates = (findings: readonly Finding[]): readonly Finding[] =>
-	findings.flatMap((item, i) => {
-		const duplicates = findings.filter(({code, subject}) => code === item.code && subject === item.subject);
-		if (findings.indexOf(duplicates[0]!) !== i) return [];
-		const more = duplicates.length - 1;
-		return [
-			more === 0
-				? item
-				: {...item, text: `${item.text} (also reported by ${more} other ${more === 1 ? 'node' : 'nodes'})`},
-		];
+	[...groupBy(findings, ({code, subject}) => `${code} ${subject}`).values()].map(([first, ...more]) => {
+		const suffix = ` (also reported by ${more.length} other ${more.length === 1 ? 'node' : 'nodes'})`;
+		return more.length === 0 ? first! : {...first!, text: first!.text + suffix};
 	});
 
 /** The checks that apply to `--backend local`. */
-const LOCAL_BACKEND_CHECKS: ReadonlySet<CheckName> = new Set([
+const LOCAL_BACKEND_CHECKS: readonly CheckName[] = [
 	'settings',
 	'keys',
 	'fuse',
 	'disk',
 	'hekafsd',
 	'agreement',
-]);
+];
+const CLUSTER_CHECKS = [checkNames, checkRoutes, checkAddressFamily, checkMembers, checkReports];
 
-/** Evaluates all checks, and reduces their findings to root causes. */
-export const diagnose = (observed: Observations): Diagnosis => {
-	const all = combineResults([
-		checkMachine(observed),
-		checkKeys(observed),
-		checkAddressFamily(observed),
-		checkMembers(observed),
-		checkReports(observed),
-		checkReasons(observed),
-	]);
-	const causes = selectRootCauses(all.findings);
-	const isReason = ({check}: Finding): boolean => check === 'agreement';
+const getResult = (
+	findings: readonly Finding[],
+	unchecked: readonly UncheckedItem[],
+): Diagnosis['result'] => {
+	if (findings.some(({severity}) => severity === 'problem')) return 'problems';
+	if (findings.length > 0) return 'warnings';
+	return unchecked.length > 0 ? 'incomplete' : 'healthy';
+};
+
+/**
+ * Evaluates the checks that combine several observations, and reduces all findings to root causes.
+ * @param local The items of the other checks.
+ */
+export const diagnose = (observed: Observations, local: readonly CheckItem[] = []): Diagnosis => {
+	const {uuid, hostname, backend} = observed.self;
+	const examiners = backend === 'gluster' ? [...CLUSTER_CHECKS, checkReasons] : [checkReasons];
+	const items = [...local, ...examiners.flatMap(examine => [...examine(observed)])];
+	const causes = selectRootCauses(items.filter(item => 'code' in item));
 	const order: readonly DiagnosedCode[] = FINDING_CODES;
 	const findings = [
-		...mergeDuplicates(causes.filter(finding => !isReason(finding))).toSorted(
+		...mergeDuplicates(causes.filter(({check}) => check !== 'agreement')).toSorted(
 			(a, b) => order.indexOf(a.code) - order.indexOf(b.code),
 		),
-		...causes.filter(isReason),
+		...causes.filter(({check}) => check === 'agreement'),
 	];
-	const unchecked = deduplicateUnchecked(all.unchecked);
-	const applicable = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
-		check => observed.self.backend === 'gluster' || LOCAL_BACKEND_CHECKS.has(check),
-	);
-	const passed = applicable.filter(
-		check =>
-			!all.skipped?.includes(check) && ![...all.findings, ...unchecked].some(item => item.check === check),
-	);
-	const result =
-		findings.length === 0
-			? unchecked.length === 0
-				? 'healthy'
-				: 'incomplete'
-			: findings.some(({severity}) => severity === 'problem')
-				? 'problems'
-				: 'warnings';
-	return {findings, unchecked, applicable, passed, result};
+	const unchecked = items.filter(item => !('code' in item) && item.text !== '');
+	const names = backend === 'gluster' ? (Object.keys(DOCTOR_CHECKS) as CheckName[]) : LOCAL_BACKEND_CHECKS;
+	const checks = names.map((name): Diagnosis['checks'][number] => {
+		if (findings.some(({check}) => check === name)) return {name, result: 'findings'};
+		return {name, result: items.some(({check}) => check === name) ? 'incomplete' : 'passed'};
+	});
+	const result = getResult(findings, unchecked);
+	return {
+		format: 1,
+		time: new Date().toISOString(),
+		node: {uuid, hostname},
+		result,
+		checks,
+		findings,
+		unchecked,
+	};
 };

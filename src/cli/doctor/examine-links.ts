@@ -1,106 +1,74 @@
-/** Checks the network paths between the nodes: packet loss, MTU, and pairs of nodes that cannot reach each other. Pure. */
+/** Checks the network paths between the nodes: routes, packet loss, MTU, and pairs of nodes that cannot reach each other. Pure. */
 import {isIPv6} from 'node:net';
 import {hasPacketLoss} from '../../discovery/measure-link.ts';
-import {type NodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {withFindings} from './examine-machine.ts';
-import {
-	type DoctorCheckResult,
-	createFinding,
-	type Finding,
-	localRemedy,
-	remoteRemedy,
-	shellQuote,
-} from './finding.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
+import {type CheckItem, createFinding, type Finding} from './finding.ts';
 import {type MemberObservation, type Observations} from './observations.ts';
 
 /** The IP and ICMP headers, which ping(8) adds to the size given with `-s`. */
 const PING_HEADER_BYTES = {ipv4: 28, ipv6: 48};
 
-const isLossy = ({link}: MemberObservation): boolean => link !== undefined && hasPacketLoss(link);
-
-/** Returns the member's MTU if it is on the same network as this node and uses another one. */
-const findDifferentMtu = ({link, reach}: MemberObservation): number | undefined => {
-	const theirs = reach.kind === 'seen' ? reach.value.mtu : undefined;
-	return link?.mtu?.isDirect === true && theirs !== link.mtu.bytes ? theirs : undefined;
+/** Reports the routes of this machine that discard packets for a member. */
+export const checkRoutes = function* ({routes}: Observations): Generator<CheckItem> {
+	if (routes.problem !== undefined) yield {check: 'routes', text: routes.problem};
+	for (const {node, route} of routes.value ?? []) {
+		const text = `a local route discards packets to node ${node}: ${route}`;
+		yield createFinding('route-blocked', node, text, {command: `ip route del ${route}`});
+	}
 };
 
-/** Builds one finding for a fault on the paths to all of several members, since this node's link is then the cause. */
-const locateFault = (
-	affected: readonly MemberObservation[],
+/** Describes a lossy path or an MTU mismatch. Different MTUs matter only on the same network. */
+const findFault = ({uuid, name, link, reach}: MemberObservation) => {
+	if (link === undefined) return undefined;
+	const {ip, lost, answered, mtu} = link;
+	if (hasPacketLoss(link)) {
+		const text = `loses packets: ${lost} of ${lost + answered} connection attempts to ${name} got no response`;
+		const command = `ip -s link; ping -c 100 -i 0.1 -q ${quoteWord(ip)}`;
+		return {code: 'packet-loss', uuid, name, text, command} as const;
+	}
+	if (mtu === null) return undefined;
+	const {bytes, device, isDirect} = mtu;
+	const theirs = reach.value?.mtu ?? bytes;
+	if (!link.dropsLargePackets && !(isDirect && theirs !== bytes)) return undefined;
+	const text = link.dropsLargePackets
+		? `drops large packets: small ones reach ${name}, but those of ${bytes} bytes, the MTU of ${device}, do not`
+		: `has an MTU mismatch: ${device} has ${bytes} here, but ${name} on the same network has ${theirs}`;
+	const command = `ping -c 3 -M do -s ${bytes - PING_HEADER_BYTES[isIPv6(ip) ? 'ipv6' : 'ipv4']} ${quoteWord(ip)}`;
+	return {code: 'mtu-mismatch', uuid, name, text, command} as const;
+};
+
+/** Reports the faulty paths to the members. If the paths to all of several have one fault, this node's link is the cause. */
+export const checkLinks = function* (
 	members: readonly MemberObservation[],
 	{self}: Observations,
-	build: (member: MemberObservation, subject: string, link: string) => Finding,
-): readonly Finding[] => {
+): Generator<Finding> {
+	const faults = members.flatMap(member => findFault(member) ?? []);
 	const reachable = members.filter(({link}) => (link?.answered ?? 0) > 0);
-	return affected.length > 1 && affected.length === reachable.length
-		? [build(affected[0]!, self.uuid ?? self.hostname, "this node's link")]
-		: affected.map(member => build(member, member.uuid, `the path to ${member.name}`));
-};
-
-const packetLossFinding = ({name, link}: MemberObservation, subject: string, where: string): Finding =>
-	createFinding(
-		'packet-loss',
-		subject,
-		`${where} loses packets: ${link!.lost} of ${link!.lost + link!.answered} connection attempts to ${name} got no response`,
-		localRemedy(
-			`ip -s link; ping -c 100 -i 0.1 -q ${shellQuote(link!.ip ?? name)}`,
-			'Check the cable, the switch port and the error counters at both ends, and whether the link is saturated.',
-		),
-	);
-
-const mtuFinding = (member: MemberObservation, subject: string, where: string): Finding => {
-	const {name, link} = member;
-	const {bytes, device} = link!.mtu!;
-	const {ip = name} = link!;
-	return createFinding(
-		'mtu-mismatch',
-		subject,
-		link!.dropsLargePackets
-			? `${where} drops large packets: small ones reach ${name}, but those of ${bytes} bytes, the MTU of ${device}, do not`
-			: `${where} has an MTU mismatch: ${device} has ${bytes} here, but ${name} on the same network has ${findDifferentMtu(member)}`,
-		localRemedy(
-			`ping -c 3 -M do -s ${bytes - PING_HEADER_BYTES[isIPv6(ip) ? 'ipv6' : 'ipv4']} ${shellQuote(ip)}`,
-			'Use one MTU on all nodes, and at least that MTU on every switch and tunnel between them. The command succeeds once full-size packets arrive.',
-		),
-	);
-};
-
-/** Reports lossy paths and MTU mismatches between this node and the members. */
-export const checkLinks = (
-	members: readonly MemberObservation[],
-	observed: Observations,
-): DoctorCheckResult => {
-	const mismatched = members.filter(
-		member =>
-			!isLossy(member) && (member.link?.dropsLargePackets === true || findDifferentMtu(member) !== undefined),
-	);
-	return withFindings(
-		...locateFault(members.filter(isLossy), members, observed, packetLossFinding),
-		...locateFault(mismatched, members, observed, mtuFinding),
-	);
+	for (const {code, uuid, name, text, command} of faults) {
+		const same = faults.filter(fault => fault.code === code);
+		if (same.length === 1 || same.length !== reachable.length)
+			yield createFinding(code, uuid, `the path to ${name} ${text}`, {command});
+		else if (uuid === same[0]!.uuid)
+			yield createFinding(code, self.uuid ?? self.hostname, `this node's link ${text}`, {command});
+	}
 };
 
 /** Whether the reporting node's mount is connected to a config server. */
-const seesServer = ({servers}: StatusReport, server: string): boolean =>
-	servers.some(({uuid, up}) => uuid === server && up);
+export const seesServer = (report: StatusReport | undefined, server: string): boolean =>
+	report?.servers.some(({uuid, up}) => uuid === server && up) === true;
 
-type NamedNode = {readonly uuid: NodeUuid; readonly name: string};
+type NamedNode = Pick<MemberObservation, 'uuid' | 'name'>;
 
 /**
  * Builds the finding for two running nodes without a connection. It is the same in either order.
  * @param witness A node that reaches both.
  */
 const linkDownFinding = (one: NamedNode, other: NamedNode, witness: string, on: string | null): Finding => {
-	const [a, b] = [one, other].toSorted((x, y) => x.name.localeCompare(y.name)) as [NamedNode, NamedNode];
-	const advice = `Check the routes, switches and firewalls between ${a.name} and ${b.name}. Both are running, so do not retire either.`;
-	const command = `ping -c 3 -W 2 ${shellQuote(other.name)}`;
-	return createFinding(
-		'link-down',
-		`${a.uuid}:${b.uuid}`,
-		`${a.name} and ${b.name} cannot reach each other, although ${witness} reaches both`,
-		on === null ? localRemedy(command, advice) : remoteRemedy(on, command, advice),
-	);
+	const [a, b] = one.name.localeCompare(other.name) <= 0 ? [one, other] : [other, one];
+	const text = `${a.name} and ${b.name} cannot reach each other, although ${witness} reaches both`;
+	const command = `ping -c 3 -W 2 ${quoteWord(other.name)}`;
+	return createFinding('link-down', `${a.uuid}:${b.uuid}`, text, {on, command});
 };
 
 /**
@@ -108,33 +76,33 @@ const linkDownFinding = (one: NamedNode, other: NamedNode, witness: string, on: 
  * connected to it. Clients are no witnesses, because the report of an idle one can be old.
  */
 export const explainByWitness = (
-	{uuid, name}: MemberObservation,
-	{self, members}: Observations,
+	server: NamedNode,
+	members: readonly MemberObservation[],
+	{self}: Observations,
 ): Finding | undefined => {
-	const witnesses = (members.kind === 'seen' ? members.value : []).flatMap(({name: witness, report}) =>
-		report.kind === 'seen' && report.value.serving
-			? [{witness, isConnected: seesServer(report.value, uuid)}]
-			: [],
-	);
-	if (self.uuid === null || witnesses.length === 0 || !witnesses.every(({isConnected}) => isConnected))
-		return undefined;
-	return linkDownFinding({uuid: self.uuid, name: self.hostname}, {uuid, name}, witnesses[0]!.witness, null);
+	const witnesses = members.filter(({report}) => report.value?.serving);
+	const isConnected =
+		witnesses.length > 0 && witnesses.every(({report}) => seesServer(report.value, server.uuid));
+	if (self.uuid === null || !isConnected) return undefined;
+	return linkDownFinding({uuid: self.uuid, name: self.hostname}, server, witnesses[0]!.name, null);
 };
 
 /** Finds the members that report a config server as down, although this node reaches its brick and its hekafsd. */
-export const checkLinksBetweenMembers = ({report: own, members}: Observations): DoctorCheckResult => {
-	if (own.kind === 'unseen' || members.kind === 'unseen') return withFindings();
-	const reached = members.value.filter(
+export const checkLinksBetweenMembers = (
+	members: readonly MemberObservation[],
+	{report: own}: Observations,
+): Iterable<Finding> => {
+	const reached = members.filter(
 		({uuid, brick, report}) =>
-			brick?.result === 'open' && report.kind === 'seen' && seesServer(own.value, uuid),
+			brick?.result === 'open' && report.value !== undefined && seesServer(own.value, uuid),
 	);
-	const findings = members.value.flatMap(member =>
-		(member.report.kind === 'seen' ? member.report.value.reasons : []).flatMap(({code, subject}) =>
+	const findings = members.flatMap(member =>
+		(member.report.value?.reasons ?? []).flatMap(({code, subject}) =>
 			reached
 				.filter(({uuid}) => code === 'server-down' && uuid === subject?.node)
 				.map(server => linkDownFinding(member, server, 'this node', member.name)),
 		),
 	);
 	// Two servers report each other.
-	return withFindings(...new Map(findings.map(finding => [finding.subject, finding])).values());
+	return new Map(findings.map(finding => [finding.subject, finding])).values();
 };

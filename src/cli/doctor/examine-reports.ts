@@ -1,23 +1,19 @@
-/** Checks the status reports for faults that are not reasons: differing keyrings and validators, and low disks. Pure. */
+/** Reads the nodes' status reports: their reasons, differing keyrings and validators, and low disks. Pure. */
+import {CATALOGUE, type ReasonCode} from '../../membership/catalogue.ts';
+import {type Reason} from '../../membership/reason.ts';
+import {reasonFor} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {describeSpace} from '../../membership/space.ts';
-import {withFindings} from './examine-machine.ts';
-import {createFinding, type DoctorCheckResult, type Finding} from './finding.ts';
+import {groupBy} from '../../system/util/group-by.ts';
+import {explainNotJoined} from './examine-trust.ts';
+import {type CheckItem, createFinding, type Finding, isTransientReason} from './finding.ts';
 import {type Observations} from './observations.ts';
 
-/** A status report and the name of the node that sent it; null for this node. */
-type ReportWithOrigin = readonly [on: string | null, report: StatusReport];
-
-const listMemberReports = ({members}: Observations): ReadonlyArray<readonly [string, StatusReport]> =>
-	(members.kind === 'seen' ? members.value : []).flatMap(({name, report}) =>
-		report.kind === 'seen' ? [[name, report.value] as const] : [],
+/** Lists the reports of all nodes that have responded, starting with this node, for which `on` is null. */
+const listReports = ({report, members}: Observations) =>
+	[{name: null, report}, ...(members.value ?? [])].flatMap(({name: on, report: {value}}) =>
+		value === undefined ? [] : [{on, report: value}],
 	);
-
-/** Lists the reports of all nodes that have responded, starting with this node. */
-export const listReports = (observed: Observations): readonly ReportWithOrigin[] => [
-	...(observed.report.kind === 'seen' ? [[null, observed.report.value] as const] : []),
-	...listMemberReports(observed),
-];
 
 /** Maps the name of each loaded validator to its digest, if the node reports one. */
 const digestsByName = ({plugins}: StatusReport): ReadonlyMap<string, string | undefined> =>
@@ -26,7 +22,9 @@ const digestsByName = ({plugins}: StatusReport): ReadonlyMap<string, string | un
 /** A node that is starting may not have loaded its validators yet. */
 const isStarting = ({reasons}: StatusReport): boolean => reasons.some(({code}) => code === 'starting');
 
-const describeDifferences = (local: StatusReport, remote: StatusReport, remoteName: string): string[] => {
+/** Describes the differences in name or content. Hooks are not compared, because they usually belong to one node's services. */
+const compareValidators = (local: StatusReport, remote: StatusReport, remoteName: string): string[] => {
+	if (isStarting(local) || isStarting(remote)) return [];
 	const localDigests = digestsByName(local);
 	const remoteDigests = digestsByName(remote);
 	return [...new Set([...localDigests.keys(), ...remoteDigests.keys()])].toSorted().flatMap(name => {
@@ -37,65 +35,83 @@ const describeDifferences = (local: StatusReport, remote: StatusReport, remoteNa
 	});
 };
 
-/**
- * Returns one `validators-differ` finding for each node whose loaded validators differ from the local ones in name or content. Hooks are
- * not compared, because they usually belong to the services of one node.
- * @param peers The host name and status report of each node that responded.
- */
-const compareValidators = (
-	local: StatusReport,
-	peers: ReadonlyArray<readonly [string, StatusReport]>,
-): readonly Finding[] =>
-	peers.flatMap(([name, remote]) => {
-		const differences = [local, remote].some(isStarting) ? [] : describeDifferences(local, remote, name);
-		if (differences.length === 0) return [];
-		const text = `${name} and this node have different validators: ${differences.join(', ')}`;
-		return createFinding('validators-differ', remote.node.uuid, text, {
-			on: name,
-			command: 'hfs_config plugins',
-			text: 'Lists the validators there, and any that failed to load. Install the same validators on all nodes.',
-		});
+/** Finds the faults that are no reasons, because each node is still healthy. */
+export const checkReports = function* (observed: Observations): Generator<Finding> {
+	const own = observed.report.value;
+	for (const {on, report} of listReports(observed)) {
+		const {
+			node: {uuid},
+			space,
+			keyring,
+		} = report;
+		if (space?.level === 'low')
+			yield createFinding(
+				'disk-low',
+				uuid,
+				`the brick's disk on ${on ?? 'this node'} has only ${describeSpace(space)}`,
+				{on},
+			);
+		if (on === null || own === undefined) continue;
+		if (keyring !== own.keyring) {
+			const text = `the keyring of ${on} differs from this node's keyring`;
+			yield createFinding('keyring-differs', uuid, text, {on, command: 'hfs_config members'});
+		}
+		const differences = compareValidators(own, report, on);
+		if (differences.length > 0) {
+			const text = `${on} and this node have different validators: ${differences.join(', ')}`;
+			yield createFinding('validators-differ', uuid, text, {on, command: 'hfs_config plugins'});
+		}
+	}
+};
+
+/** The reasons of a degraded node that count as warnings. Its other reasons are problems. */
+const WARNINGS: ReadonlySet<ReasonCode> = new Set([
+	'server-down',
+	'not-reached',
+	'heals-pending',
+	'heal-stalled',
+	'calls-failing',
+	'mirror-incomplete',
+]);
+
+/** Derives from this node's keys and ports the reasons that hekafsd would report if it responded. */
+const deriveReasons = (observed: Observations): readonly Reason[] => {
+	const occupied = observed.occupiedPorts.map(({port, description}) => {
+		const createReason = port === observed.self.httpPort ? reasonFor.portInUse : reasonFor.brickDown;
+		return createReason(`port ${port} is in use by ${description}`, port);
 	});
+	return [explainNotJoined(observed), ...occupied].filter(reason => reason !== undefined);
+};
 
-const compareKeyrings = (
-	own: StatusReport,
-	others: ReadonlyArray<readonly [string, StatusReport]>,
-): readonly Finding[] =>
-	others
-		.filter(([, report]) => report.keyring !== own.keyring)
-		.map(([name, {node}]) =>
-			createFinding('keyring-differs', node.uuid, `the keyring of ${name} differs from this node's keyring`, {
-				on: name,
-				command: 'hfs_config members',
-				text: "Synchronize the keyrings by listing the members. If the list still differs from this node's, rejoin the node whose list is wrong.",
-			}),
-		);
-
-/** Warns of a server whose disk is approaching the reserve. That is not a reason, since the node is still healthy. */
-const checkSpace = ([on, {node, space}]: ReportWithOrigin): readonly Finding[] =>
-	space?.level === 'low'
-		? [
-				createFinding(
-					'disk-low',
-					node.uuid,
-					`the brick's disk on ${on ?? 'this node'} has only ${describeSpace(space)}`,
-					{
-						on,
-						command: null,
-						text: 'Free space or inodes on that disk, or enlarge it.',
-					},
-				),
-			]
-		: [];
-
-/** Compares this node's report with those of the members, and checks the space of all servers. */
-export const checkReports = (observed: Observations): DoctorCheckResult => {
-	const {report} = observed;
-	const others = listMemberReports(observed);
-	return withFindings(
-		...listReports(observed).flatMap(checkSpace),
-		...(report.kind === 'seen'
-			? [...compareKeyrings(report.value, others), ...compareValidators(report.value, others)]
-			: []),
+/**
+ * Yields each distinct reason once, with its text and remedy unchanged, and names all nodes that report it. A transient
+ * state makes the check incomplete.
+ */
+export const checkReasons = function* (observed: Observations): Generator<CheckItem> {
+	const {report: own, self} = observed;
+	const all = listReports(observed).flatMap(({on, report: {node, reasons}}) =>
+		reasons.map(reason => ({...reason, uuid: String(node.uuid), on})),
 	);
+	if (own.problem !== undefined) {
+		yield {check: 'agreement', text: own.problem};
+		all.unshift(
+			...deriveReasons(observed).map(reason => ({...reason, uuid: self.uuid ?? self.hostname, on: null})),
+		);
+	}
+	for (const same of groupBy(all, ({code, text, remedy}) => JSON.stringify([code, text, remedy])).values()) {
+		const {code, remedy, subject, uuid, on} = same[0]!;
+		const text = `on ${same.map(each => each.on ?? self.hostname).join(', ')}: ${same[0]!.text}`;
+		if (isTransientReason(code))
+			yield {check: 'agreement', text: `the state is changing; try again shortly (${text})`};
+		else
+			yield {
+				code,
+				check: 'agreement',
+				severity: WARNINGS.has(code) || CATALOGUE[code].reason === 'detail' ? 'warning' : 'problem',
+				subject: subject?.marker ?? subject?.node ?? uuid,
+				text,
+				why: '',
+				remedy: {on, command: null, text: remedy},
+			};
+	}
 };

@@ -1,12 +1,11 @@
-/** Checks this node's key and keyring, and finds the peers that have to join the cluster. Pure. */
+/** Finds the nodes that have to join the cluster, which may include this one. Pure. */
 import {type Reason} from '../../membership/reason.ts';
 import {joinRemedy, reasonFor} from '../../membership/reasons.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
 import {hfsConfigCommand} from './commands.ts';
-import {withFindings, combineResults, checkObserved} from './examine-machine.ts';
-import {type DoctorCheckResult, createFinding, type Finding, localRemedy, shellQuote} from './finding.ts';
-import {type KeysObservation, type MemberObservation, type Observations} from './observations.ts';
-import {installProgramCommand} from '../../system/packages.ts';
+import {createFinding, type Finding} from './finding.ts';
+import {type MemberObservation, type Observations} from './observations.ts';
 
 /** Formats a node as `name (UUID)`. */
 export const formatMemberName = ({name, uuid}: Pick<MemberObservation, 'name' | 'uuid'>): string =>
@@ -16,82 +15,28 @@ export const formatMemberName = ({name, uuid}: Pick<MemberObservation, 'name' | 
 export const getLocalServerSet = ({
 	report,
 	state,
-}: Pick<Observations, 'report' | 'state'>): ServerSet | null =>
-	report.kind === 'seen' ? report.value.set : state.kind === 'seen' ? (state.value?.set ?? null) : null;
-
-const keyFindings = (keys: KeysObservation, observed: Observations): readonly Finding[] => {
-	if (!('file' in keys)) return [];
-	const file = shellQuote(keys.file);
-	const rotate = hfsConfigCommand(observed.self, 'rotate-key');
-	const restrict = `chown root ${file} && chmod 600 ${file}`;
-	const remedies = {
-		'key-exposed':
-			observed.report.kind === 'seen' && observed.report.value.set !== null
-				? localRemedy(
-						`${restrict} && ${rotate}`,
-						'Restrict access to the file, and rotate the key, which may have been copied.',
-					)
-				: localRemedy(
-						restrict,
-						`Restrict access to the file. The key may have been copied, so run \`${rotate}\` once the filesystem is mounted.`,
-					),
-		'key-invalid': localRemedy(
-			`mv ${file} ${file}.damaged`,
-			'Move the file away and restart hekafsd, which generates a new key. Then run `hfs_config token` on a member and `hfs_config join TOKEN` here.',
-		),
-		'keyring-invalid': localRemedy(
-			`mv ${file} ${file}.damaged`,
-			'Move the file away and restart hekafsd. To restore the keyring, run `hfs_config token` on a member and `hfs_config join TOKEN` here.',
-		),
-	};
-	return [createFinding(keys.kind, keys.file, keys.problem, remedies[keys.kind])];
-};
-
-/** Checks the key, the keyring, and the program that creates certificates. */
-export const checkKeys = (observed: Observations): DoctorCheckResult =>
-	combineResults([
-		checkObserved('keys', observed.keys, keys => withFindings(...keyFindings(keys, observed))),
-		checkObserved('keys', observed.hasOpenssl, isInstalled =>
-			isInstalled
-				? withFindings()
-				: withFindings(
-						createFinding(
-							'openssl-missing',
-							'openssl',
-							'the program openssl is not installed',
-							localRemedy(installProgramCommand('openssl', observed.self.hasApt), 'Install openssl.'),
-						),
-					),
-		),
-	]);
+}: Pick<Observations, 'report' | 'state'>): ServerSet | null => (report.value ?? state.value)?.set ?? null;
 
 /** Explains why this node has to join, from its files, so that the result does not depend on hekafsd. */
 export const explainNotJoined = (observed: Observations): Reason | undefined => {
 	const {keys, self} = observed;
-	if (keys.kind === 'unseen') return undefined;
-	if (keys.value.kind === 'not-listed') return reasonFor.keyRevoked(keys.value.revocation);
+	if (keys.kind === 'not-listed') return reasonFor.keyRevoked(keys.revocation);
 	const set = getLocalServerSet(observed);
 	const needsKeyring = set !== null && set.servers.some(({uuid}) => uuid !== self.uuid);
-	return keys.value.kind === 'no-keyring' && needsKeyring ? reasonFor.noKeyring(set) : undefined;
+	return keys.kind === 'no-keyring' && needsKeyring ? reasonFor.noKeyring(set) : undefined;
 };
 
 /**
  * Builds the finding for a peer whose key this node does not accept: a problem for a config server, otherwise a
  * warning.
  */
-export const untrustedPeerFinding = (member: MemberObservation, observed: Observations): Finding => {
+export const untrustedPeerFinding = (member: MemberObservation, set: ServerSet): Finding => {
 	const {name, uuid, claim, listed} = member;
-	const set = getLocalServerSet(observed);
 	const make = (text: string, remedy: string): Finding => ({
-		...createFinding(
-			'peer-untrusted',
-			uuid,
-			`${formatMemberName(member)} ${text}`,
-			localRemedy(null, remedy),
-		),
-		...(set !== null && hasServer(set, uuid) && {severity: 'problem'}),
+		...createFinding('peer-untrusted', uuid, `${formatMemberName(member)} ${text}`, {text: remedy}),
+		...(hasServer(set, uuid) && {severity: 'problem'}),
 	});
-	if (set !== null && claim?.filesystemId != null && claim.filesystemId !== set.filesystemId)
+	if (claim?.filesystemId != null && claim.filesystemId !== set.filesystemId)
 		return make(
 			`belongs to a separate cluster, with filesystem ${claim.filesystemId}`,
 			'Both clusters keep working. To merge them, run `hfs_config token` in the one to keep and `hfs_config join --abandon TOKEN` on the nodes of the other; see docs/guides/TROUBLESHOOTING.md, "Two filesystems".',
@@ -111,4 +56,32 @@ export const untrustedPeerFinding = (member: MemberObservation, observed: Observ
 				`Make sure that ${name} resolves to the right machine. ${join}`,
 			);
 	}
+};
+
+/**
+ * Builds the finding for a new machine that has a member's name or address. Probing it is not enough: glusterd replies
+ * "already in peer list" and still expects the old machine.
+ */
+export const nodeReplacedFinding = (
+	member: MemberObservation,
+	{self}: Observations,
+	mayRetire: boolean,
+): Finding => {
+	const {uuid, name, brick, claim, listed} = member;
+	const text = `${name} is now a different machine (node ${claim?.uuid}), but the cluster still expects node ${uuid} at that address`;
+	if (!mayRetire)
+		return createFinding('node-replaced', uuid, text, {
+			text: 'Make the other config servers reachable first: removing a node requires quorum.',
+		});
+	// Remove first: a revocation after the detach would invalidate the token.
+	const steps = [
+		...(brick === null && listed === 'never' ? [] : [hfsConfigCommand(self, `remove ${uuid}`)]),
+		`gluster --mode=script peer detach ${quoteWord(name)} force`,
+		`gluster peer probe ${quoteWord(name)}`,
+		`token=$(${hfsConfigCommand(self, 'token')}) && echo "hfs_config join $token"`,
+	];
+	return createFinding('node-replaced', uuid, text, {
+		command: steps.join(' && '),
+		text: `Make sure that ${name} resolves to the right address and that the old machine is permanently lost. Then remove the old node, and run the printed join command on ${name}.${brick === null ? '' : ' Finally run `hfs_config serve` there to make it a config server.'}`,
+	});
 };

@@ -17,7 +17,7 @@ export interface Remedy {
 	readonly on: string | null;
 	/** Lines for a root shell; null if the fix is manual. */
 	readonly command: string | null;
-	/** What to do, in full sentences. */
+	/** What to do. */
 	readonly text: string;
 }
 
@@ -37,32 +37,29 @@ export interface Finding {
 /** A check, or a part of one, that could not run. */
 export interface UncheckedItem {
 	readonly check: CheckName;
+	/** The cause; empty if another item gives it. */
 	readonly text: string;
 }
 
-/** The result of one check. */
-export interface DoctorCheckResult {
-	readonly findings: readonly Finding[];
-	readonly unchecked: readonly UncheckedItem[];
-	/** Checks that must not count as passed. A finding or an `unchecked` entry already gives the reason. */
-	readonly skipped?: readonly CheckName[];
-}
+/** A check yields these items, and has passed if it yields none. */
+export type CheckItem = Finding | UncheckedItem;
 
-/** Builds a finding, taking its check, severity and impact from the catalogue. */
-export const createFinding = (code: FindingCode, subject: string, text: string, remedy: Remedy): Finding => {
+/** The catalogue's links are relative to the troubleshooting guide. */
+const expandLinks = (markdown: string): string =>
+	markdown
+		.replaceAll('](#', '](TROUBLESHOOTING.md#')
+		.replaceAll(/\[([^\]]+)\]\(([^)]+)\)/g, '$1 (see docs/guides/$2)');
+
+/**
+ * Builds a finding, taking its check, severity and impact from the catalogue.
+ * @param remedy By default, the catalogue's text, for this node and without a command.
+ */
+export const createFinding = (
+	code: FindingCode,
+	subject: string,
+	text: string,
+	{on = null, command = null, text: advice = expandLinks(CATALOGUE[code].help[1])}: Partial<Remedy> = {},
+): Finding => {
 	const [check, severity, why] = CATALOGUE[code].finding;
-	return {code, check, severity, subject, text, why, remedy};
+	return {code, check, severity, subject, text, why, remedy: {on, command, text: advice}};
 };
-
-/** Builds a remedy to apply on this node. */
-export const localRemedy = (command: string | null, text: string): Remedy => ({on: null, command, text});
-/** Builds a remedy to apply on another node. */
-export const remoteRemedy = (on: string, command: string | null, text: string): Remedy => ({
-	on,
-	command,
-	text,
-});
-
-/** Quotes an argument for a POSIX shell, if necessary. */
-export const shellQuote = (argument: string): string =>
-	/^[\w@%+=:,./-]+$/.test(argument) ? argument : `'${argument.replaceAll("'", "'\\''")}'`;

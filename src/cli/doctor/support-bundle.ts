@@ -6,11 +6,11 @@ import {join} from 'node:path';
 import {maskJson, maskLine, maskLog, maskPlugins, maskSecrets, type MaskOptions} from './mask.ts';
 import {queryControl} from '../../cluster/api/control-client.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
-import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport, withoutFileNames} from '../../membership/report.ts';
-import {type DaemonConfig, readSettings, formatSettings} from '../../daemon/settings/config.ts';
+import {readSettings, formatSettings} from '../../daemon/settings/config.ts';
 import {VERSION} from '../../system/version.ts';
 import {readFileHead} from './attempt.ts';
+import {type DoctorResult} from './observe.ts';
 import {summarizeError} from '../../system/errors.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {type TaskReport} from '../../system/util/tasks.ts';
@@ -18,7 +18,7 @@ import {type TaskReport} from '../../system/util/tasks.ts';
 /** Only this much of the end of each log is included. */
 const LOG_BYTES = 256 * 1024;
 const FILE_BYTES = 64 * 1024;
-const LOG_TIMEOUT_MS = 15_000;
+const COMMAND_TIMEOUT_MS = 15_000;
 const DMESG_LINES = 300;
 
 interface BundleEntry {
@@ -55,26 +55,12 @@ const ALWAYS_EXCLUDED: readonly ExcludedItem[] = [
 	{what: 'patterns and output of validators and hooks', why: 'they may contain file names and contents'},
 ];
 
-export interface BundleSource {
-	readonly config: DaemonConfig;
-	/** Null if unknown. */
-	readonly state: NodeState | null;
-	/** The number of the private mount in use; 0 for none. */
-	readonly generation: number;
-	/** The control socket of hekafsd. */
-	readonly socketPath: string;
-}
-
-/** Produces one bundle entry. `text` may reject, or resolve to undefined if there is no data. */
-interface BundleCollector {
-	readonly name: string;
-	readonly text: () => Promise<string | undefined>;
-}
+/** Maps the name of an entry to a function that produces its text. That may fail, or return undefined if there is no data. */
+type Collectors = Record<string, () => Promise<string | undefined> | string | undefined>;
 
 /** Determines which paths are safe to show for this node's directories. */
-const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
-	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir} = config;
-	const {backend} = config;
+const buildMaskOptions = ({config, state: {value: state}}: DoctorResult): MaskOptions => {
+	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir, backend} = config;
 	return {
 		safeDirectories: [
 			run,
@@ -98,18 +84,17 @@ const buildMaskOptions = ({config, state}: BundleSource): MaskOptions => {
 	};
 };
 
-const captureOutput = async (
-	program: string,
-	args: readonly string[],
-	timeoutMs?: number,
-): Promise<string> => {
-	const {stdout, stderr} = await runDiagnosticCommand(program, args, timeoutMs);
+const captureOutput = async (program: string, ...args: readonly string[]): Promise<string> => {
+	const {stdout, stderr} = await runDiagnosticCommand(program, args, COMMAND_TIMEOUT_MS);
 	return stdout === '' ? stderr : stdout;
 };
 
-const describeSettings = async (): Promise<string> => {
+const readText = async (file: string, maxBytes = FILE_BYTES): Promise<string | undefined> =>
+	(await readFileHead(file, maxBytes))?.toString();
+
+const describeSettings = (): string => {
 	try {
-		return await Promise.resolve(formatSettings(readSettings([], process.env).settings));
+		return formatSettings(readSettings([], process.env).settings);
 	} catch (error) {
 		// The error may quote a misplaced password.
 		return summarizeError(error).replaceAll(/'[^']*'/g, '\u2039value\u203A');
@@ -119,10 +104,10 @@ const describeSettings = async (): Promise<string> => {
 const describeVersions = async (path: string): Promise<string> => {
 	const programs = await Promise.all(
 		[
-			captureOutput('uname', ['-srvm']),
-			captureOutput('glusterfs', ['--version']).then(text => text.split('\n', 1)[0]!),
-			captureOutput('grep', ['-E', '^(PRETTY_NAME|VERSION_ID)=', '/etc/os-release']),
-			captureOutput('dpkg-query', ['-W', 'glusterfs-*', 'hekafs', 'fuse3', 'libfuse*']).catch(() => ''),
+			captureOutput('uname', '-srvm'),
+			captureOutput('glusterfs', '--version').then(text => text.split('\n', 1)[0]!),
+			captureOutput('grep', '-E', '^(PRETTY_NAME|VERSION_ID)=', '/etc/os-release'),
+			captureOutput('dpkg-query', '-W', 'glusterfs-*', 'hekafs', 'fuse3', 'libfuse*').catch(() => ''),
 		].map(async text => text.catch((error: unknown) => summarizeError(error))),
 	);
 	return [`hekafs ${VERSION}`, `node ${process.version}`, ...programs, `state directory ${path}`, ''].join(
@@ -135,7 +120,7 @@ const describeVersions = async (path: string): Promise<string> => {
  * names.
  */
 const describeMounts = async (): Promise<string> => {
-	const table = (await readFileHead('/proc/self/mountinfo', 4 * LOG_BYTES))?.toString() ?? '';
+	const table = (await readText('/proc/self/mountinfo', 4 * LOG_BYTES)) ?? '';
 	return table
 		.split('\n')
 		.map(line => {
@@ -148,167 +133,100 @@ const describeMounts = async (): Promise<string> => {
 };
 
 /** Lists the background jobs of hekafsd. The text of an error is omitted, because it may name files. */
-const describeTasks = async ({socketPath}: BundleSource): Promise<string> => {
+const describeTasks = async (socketPath: string): Promise<string> => {
 	// The cast is safe: only root can serve the control socket.
 	const tasks = JSON.parse(await queryControl('/v1/tasks', {socketPath})) as readonly TaskReport[];
 	return toJsonText(tasks.map(({error, ...task}) => ({...task, isFailing: error !== null})));
 };
 
-/** Reads the set record and the markers from the local brick or, without one, through the private mount. */
-const metadataCollectors = ({config, state, generation}: BundleSource): readonly BundleCollector[] => {
-	const root =
-		state?.brick?.directory ?? (generation === 0 ? undefined : join(config.run, 'gen', String(generation)));
-	if (root === undefined) return [];
-	const servers = state?.set.servers ?? [];
-	const names = ['set', 'change', ...servers.map(({uuid}) => `markers/${uuid}`)];
-	return [
-		...names.map(name => ({
-			name: `filesystem/${name}`,
-			text: async () => (await readFileHead(join(root, '.hekafs', name), FILE_BYTES))?.toString(),
-		})),
-		{
-			name: 'filesystem/markers.txt',
-			text: async () => captureOutput('ls', ['-la', '--', join(root, '.hekafs/markers')]),
-		},
-	];
+/** Concatenates the volfiles in the run directory. */
+const describeVolfiles = async (run: string): Promise<string> => {
+	const names = (await captureOutput('ls', '--', run)).split('\n').filter(name => name.endsWith('.vol'));
+	const texts = names.map(async name => `# ${name}\n${(await readText(join(run, name))) ?? ''}`);
+	return (await Promise.all(texts)).join('\n');
 };
 
-const readTail = async (file: string): Promise<string | undefined> => {
-	const {exitCode, stdout, stderr} = await runDiagnosticCommand(
-		'tail',
-		['-c', String(LOG_BYTES), '--', file],
-		LOG_TIMEOUT_MS,
-	);
-	if (exitCode === 0) return stdout.length < LOG_BYTES ? stdout : stdout.slice(stdout.indexOf('\n') + 1);
-	if (/No such file/.test(stderr)) return undefined;
-	throw new Error(stderr.trim());
+/** Reads the state files, and the set record and the markers from the local brick or, without one, through the private mount. */
+const listStateCollectors = ({config, state: {value: state}, report}: DoctorResult): Collectors => {
+	const collectors: Collectors = {};
+	for (const name of ['state.json', 'journal.json'])
+		collectors[`state/${name}`] = async () => readText(join(config.state, name));
+	const generation = report.value?.gate.generation ?? 0;
+	if (state?.brick == null && generation === 0) return collectors;
+	const metadata = join(state?.brick?.directory ?? join(config.run, 'gen', String(generation)), '.hekafs');
+	for (const name of ['set', 'change', ...(state?.set.servers ?? []).map(({uuid}) => `markers/${uuid}`)])
+		collectors[`filesystem/${name}`] = async () => readText(join(metadata, name));
+	collectors['filesystem/markers.txt'] = async () =>
+		captureOutput('ls', '-la', '--', join(metadata, 'markers'));
+	return collectors;
 };
 
-/** Logs that hekafsd itself writes. */
-const DAEMON_LOGS: readonly string[] = ['logs/hekafsd.log', 'logs/journal.log'];
-
-const listLogReaders = ({
-	config,
-}: BundleSource): readonly (readonly [name: string, read: () => Promise<string | undefined>])[] => [
-	...['hekafsd', 'client', 'brick', 'self-heal', 'mark', 'repair'].map(
-		name => [`logs/${name}.log`, async () => readTail(join(config.log, `${name}.log`))] as const,
-	),
-	...['glusterd', 'glfsheal-hekafs'].map(
-		name => [`logs/${name}.log`, async () => readTail(`/var/log/glusterfs/${name}.log`)] as const,
-	),
-	[
-		'logs/journal.log',
-		async () =>
-			captureOutput(
-				'journalctl',
-				['-u', 'hekafsd', '-n', '2000', '-o', 'short-iso', '--no-pager', '-q'],
-				LOG_TIMEOUT_MS,
-			),
-	],
-];
-
-const volfileCollectors = ({config}: BundleSource): readonly BundleCollector[] => [
-	{
-		name: 'volfiles.txt',
-		text: async () => {
-			const {stdout} = await runDiagnosticCommand('find', [
-				config.run,
-				'-xdev',
-				'-maxdepth',
-				'1',
-				'-name',
-				'*.vol',
-				'-printf',
-				'%f\\n',
-			]);
-			const files = stdout
-				.split('\n')
-				.filter(name => name !== '')
-				.toSorted();
-			const texts = await Promise.all(
-				files.map(
-					async name =>
-						`# ${name}\n${(await readFileHead(join(config.run, name), FILE_BYTES))?.toString() ?? ''}`,
-				),
-			);
-			return texts.join('\n');
+/** Reads the end of each log, and redacts it by the rules for its writer. */
+const listLogCollectors = (log: string, options: MaskOptions): Collectors => {
+	const readLog = async (directory: string, name: string): Promise<string | undefined> => {
+		const args = ['-c', String(LOG_BYTES), '--', join(directory, `${name}.log`)];
+		const {exitCode, stdout, stderr} = await runDiagnosticCommand('tail', args, COMMAND_TIMEOUT_MS);
+		if (exitCode !== 0 && /No such file/.test(stderr)) return undefined;
+		if (exitCode !== 0) throw new Error(stderr.trim());
+		const lines = stdout.length < LOG_BYTES ? stdout : stdout.slice(stdout.indexOf('\n') + 1);
+		return maskLog(lines, options, name === 'hekafsd' ? 'hekafsd' : 'glusterfs');
+	};
+	const collectors: Collectors = {
+		async 'dmesg.txt'() {
+			const {exitCode, stdout, stderr} = await runDiagnosticCommand('dmesg', [], COMMAND_TIMEOUT_MS);
+			if (exitCode !== 0) throw new Error(stderr.trim());
+			return maskLog(stdout.split('\n').slice(-DMESG_LINES).join('\n'), options, 'kernel');
 		},
-	},
-];
+		async 'logs/journal.log'() {
+			const args = ['-u', 'hekafsd', '-n', '2000', '-o', 'short-iso', '--no-pager', '-q'];
+			return maskLog(await captureOutput('journalctl', ...args), options, 'hekafsd');
+		},
+	};
+	for (const name of ['hekafsd', 'client', 'brick', 'self-heal', 'mark', 'repair'])
+		collectors[`logs/${name}.log`] = async () => readLog(log, name);
+	for (const name of ['glusterd', 'glfsheal-hekafs'])
+		collectors[`logs/${name}.log`] = async () => readLog('/var/log/glusterfs', name);
+	return collectors;
+};
+
+const maskReport = (report: StatusReport): unknown => ({
+	...withoutFileNames(report),
+	plugins: report.plugins && maskPlugins(report.plugins),
+});
 
 /**
  * Collects and redacts all entries. An entry that cannot be read is listed in `leftOut`.
- * @param diagnosis The output of `doctor --json`, as an object.
- * @param status The status report of hekafsd; null if there is none.
+ * @param socketPath The control socket of hekafsd.
  */
-export const collectBundle = async (
-	source: BundleSource,
-	diagnosis: unknown,
-	status: StatusReport | null,
-): Promise<SupportBundle> => {
-	const options = buildMaskOptions(source);
-	const {config} = source;
-	const redact = (text: string): string => maskSecrets(text);
+export const collectBundle = async (result: DoctorResult, socketPath: string): Promise<SupportBundle> => {
+	const {config, diagnosis, report} = result;
+	const options = buildMaskOptions(result);
 	const toMaskedJson = (value: unknown): string =>
 		toJsonText(maskJson(value, text => maskLine(text, options)));
-	const collectors: readonly BundleCollector[] = [
-		{name: 'doctor.json', text: async () => Promise.resolve(toMaskedJson(diagnosis))},
-		{
-			name: 'status.json',
-			text: async () =>
-				Promise.resolve(
-					status === null
-						? undefined
-						: toMaskedJson({
-								...withoutFileNames(status),
-								plugins: status.plugins && maskPlugins(status.plugins),
-							}),
-				),
-		},
-		{name: 'tasks.json', text: async () => (status === null ? undefined : describeTasks(source))},
-		{name: 'settings.txt', text: async () => redact(await describeSettings())},
-		{name: 'versions.txt', text: async () => describeVersions(config.state)},
-		{name: 'mounts.txt', text: async () => redact(await describeMounts())},
-		{name: 'ports.txt', text: async () => captureOutput('ss', ['-Hltnp'])},
-		{
-			name: 'network.txt',
-			text: async () =>
-				`${await captureOutput('ip', ['-br', 'address'])}\n${await captureOutput('ip', ['route'])}`,
-		},
-		{name: 'disks.txt', text: async () => captureOutput('df', ['-PT', '-l'])},
-		{
-			name: 'dmesg.txt',
-			text: async () => {
-				const {exitCode, stdout, stderr} = await runDiagnosticCommand('dmesg', [], LOG_TIMEOUT_MS);
-				if (exitCode !== 0) throw new Error(stderr.trim());
-				return maskLog(stdout.split('\n').slice(-DMESG_LINES).join('\n'), options, 'kernel');
-			},
-		},
-		...['state.json', 'journal.json'].map(name => ({
-			name: `state/${name}`,
-			text: async () => (await readFileHead(join(config.state, name), FILE_BYTES))?.toString(),
-		})),
-		...metadataCollectors(source),
-		...volfileCollectors(source),
-		...listLogReaders(source).map(([name, read]) => ({
-			name,
-			text: async () => {
-				const text = await read();
-				if (text === undefined) return undefined;
-				return maskLog(text, options, DAEMON_LOGS.includes(name) ? 'hekafsd' : 'glusterfs');
-			},
-		})),
-	];
+	const collectors: Collectors = {
+		'doctor.json': () => toMaskedJson(diagnosis),
+		'status.json': () => report.value && toMaskedJson(maskReport(report.value)),
+		'tasks.json': async () => report.value && describeTasks(socketPath),
+		'settings.txt': describeSettings,
+		'versions.txt': async () => describeVersions(config.state),
+		'mounts.txt': describeMounts,
+		'ports.txt': async () => captureOutput('ss', '-Hltnp'),
+		'network.txt': async () =>
+			`${await captureOutput('ip', '-br', 'address')}\n${await captureOutput('ip', 'route')}`,
+		'disks.txt': async () => captureOutput('df', '-PT', '-l'),
+		'volfiles.txt': async () => describeVolfiles(config.run),
+		...listStateCollectors(result),
+		...listLogCollectors(config.log, options),
+	};
 	const leftOut: ExcludedItem[] = [...ALWAYS_EXCLUDED];
 	const entries = await Promise.all(
-		collectors.map(async ({name, text}): Promise<readonly BundleEntry[]> => {
+		Object.entries(collectors).map(async ([name, collect]): Promise<readonly BundleEntry[]> => {
 			try {
-				const read = await text();
-				// Redact again, in case a collector did not.
-				if (read !== undefined) return [{name, text: redact(read)}];
+				const text = await collect();
+				if (text !== undefined) return [{name, text: maskSecrets(text)}];
 				leftOut.push({what: name, why: 'not present'});
 			} catch (error) {
-				leftOut.push({what: name, why: redact(summarizeError(error))});
+				leftOut.push({what: name, why: maskSecrets(summarizeError(error))});
 			}
 			return [];
 		}),

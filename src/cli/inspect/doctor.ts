@@ -1,13 +1,14 @@
 /** `hfs_config doctor`: runs all checks and prints one line per check, with a remedy below each finding. */
-import {diagnose, type Diagnosis} from '../doctor/diagnose.ts';
+import {type Diagnosis} from '../doctor/diagnose.ts';
 import {type Finding} from '../doctor/finding.ts';
-import {type Observations, type LocalNodeObservation} from '../doctor/observations.ts';
+import {type DoctorResult} from '../doctor/observe.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {wrap} from '../../system/util/text-table.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {formatCount} from '../format.ts';
 import {type Paint, createPainter} from '../terminal.ts';
-import {type CheckName, DOCTOR_CHECKS} from '../../membership/catalogue.ts';
+import {DOCTOR_CHECKS} from '../../membership/catalogue.ts';
 
 const CHECK_MARKS = {
 	passed: {mark: '\u2713', colour: 'green'},
@@ -15,19 +16,10 @@ const CHECK_MARKS = {
 	warning: {mark: '\u26A0', colour: 'yellow'},
 	incomplete: {mark: '?', colour: 'yellow'},
 } as const;
-type CheckOutcome = keyof typeof CHECK_MARKS;
 
 const FINDING_INDENT = ' '.repeat(4);
 const DETAIL_INDENT = ' '.repeat(6);
 const COMMAND_INDENT = ' '.repeat(8);
-
-/** Returns the worst outcome of a check. */
-const getOutcome = (check: CheckName, {findings, passed}: Diagnosis): CheckOutcome => {
-	const severities = findings.filter(finding => finding.check === check).map(({severity}) => severity);
-	if (severities.includes('problem')) return 'problem';
-	if (severities.includes('warning')) return 'warning';
-	return passed.includes(check) ? 'passed' : 'incomplete';
-};
 
 const formatFinding = (
 	{code, severity, text, why, remedy}: Finding,
@@ -47,37 +39,38 @@ const formatFinding = (
 	];
 };
 
-const formatCheck = (check: CheckName, diagnosis: Diagnosis, paint: Paint, width: number): string[] => {
-	const outcome = getOutcome(check, diagnosis);
-	const {mark, colour} = CHECK_MARKS[outcome];
+const formatCheck = (
+	{name, result}: Diagnosis['checks'][number],
+	diagnosis: Diagnosis,
+	paint: Paint,
+	width: number,
+): string[] => {
+	const findings = diagnosis.findings.filter(({check}) => check === name);
+	const worst = findings.some(({severity}) => severity === 'problem') ? 'problem' : 'warning';
+	const {mark, colour} = CHECK_MARKS[result === 'findings' ? worst : result];
 	const details = [
-		...diagnosis.findings
-			.filter(finding => finding.check === check)
-			.flatMap(finding => formatFinding(finding, paint, width)),
+		...findings.flatMap(finding => formatFinding(finding, paint, width)),
 		...diagnosis.unchecked
-			.filter(gap => gap.check === check)
+			.filter(({check}) => check === name)
 			.flatMap(({text}) => wrap(`Not checked: ${text}`, width, DETAIL_INDENT, FINDING_INDENT)),
 	];
 	// The check was skipped, or its findings are only consequences of another finding.
-	if (outcome === 'incomplete' && details.length === 0)
+	if (result === 'incomplete' && details.length === 0)
 		details.push(`${FINDING_INDENT}No result: depends on another check that did not pass.`);
-	return [`${paint(colour, mark)} ${DOCTOR_CHECKS[check]}`, ...details];
+	return [`${paint(colour, mark)} ${DOCTOR_CHECKS[name]}`, ...details];
 };
 
-const formatSummary = (diagnosis: Diagnosis): string => {
-	const {applicable, findings, passed} = diagnosis;
-	if (passed.length === applicable.length) return `All ${applicable.length} checks passed.`;
+const formatSummary = ({checks, findings}: Diagnosis): string => {
+	const passed = checks.filter(({result}) => result === 'passed').length;
+	if (passed === checks.length) return `All ${passed} checks passed.`;
 	const problems = findings.filter(({severity}) => severity === 'problem').length;
-	const incomplete = applicable.filter(check => getOutcome(check, diagnosis) === 'incomplete').length;
 	const counts = [
 		[problems, 'problem'],
 		[findings.length - problems, 'warning'],
-		[incomplete, 'incomplete check'],
+		[checks.filter(({result}) => result === 'incomplete').length, 'incomplete check'],
 	] as const;
-	const details = counts
-		.filter(([count]) => count > 0)
-		.map(([count, noun]) => `${count} ${noun}${count === 1 ? '' : 's'}`);
-	return `${passed.length} of ${applicable.length} checks passed; ${details.join(', ')}.`;
+	const details = counts.filter(([count]) => count > 0).map(([count, noun]) => formatCount(count, noun));
+	return `${passed} of ${checks.length} checks passed; ${details.join(', ')}.`;
 };
 
 /**
@@ -86,97 +79,33 @@ const formatSummary = (diagnosis: Diagnosis): string => {
  */
 export const formatDiagnosis = (diagnosis: Diagnosis, paint: Paint, width: number): string =>
 	[
-		...diagnosis.applicable.flatMap(check => formatCheck(check, diagnosis, paint, width)),
+		...diagnosis.checks.flatMap(check => formatCheck(check, diagnosis, paint, width)),
 		'',
 		formatSummary(diagnosis),
 		'',
 	].join('\n');
 
-export interface DiagnosisJson {
-	readonly format: 1;
-	readonly time: string;
-	readonly node: {readonly uuid: string | null; readonly hostname: string};
-	readonly result: Diagnosis['result'];
-	readonly checks: ReadonlyArray<{
-		readonly name: CheckName;
-		readonly result: 'passed' | 'findings' | 'incomplete';
-	}>;
-	readonly findings: readonly Finding[];
-	readonly unchecked: Diagnosis['unchecked'];
-}
-
-/**
- * Builds the stable `--json` output (docs/reference/INTERFACE.md).
- * @param time When the checks finished.
- */
-const toDiagnosisJson = (
-	diagnosis: Diagnosis,
-	{uuid, hostname}: LocalNodeObservation,
-	time: Date,
-): DiagnosisJson => {
-	const {result, findings, unchecked, passed} = diagnosis;
-	const reported = (Object.keys(DOCTOR_CHECKS) as CheckName[]).filter(
-		name => passed.includes(name) || [...findings, ...unchecked].some(({check}) => check === name),
-	);
-	return {
-		format: 1,
-		time: time.toISOString(),
-		node: {uuid, hostname},
-		result,
-		checks: reported.map(name => ({
-			name,
-			result: findings.some(({check}) => check === name)
-				? 'findings'
-				: passed.includes(name)
-					? 'passed'
-					: 'incomplete',
-		})),
-		findings,
-		unchecked,
-	};
-};
-
 /** A check that could not run does not count as healthy. */
-const toExitCode = (result: Diagnosis['result']): ExitCode => {
-	switch (result) {
-		case 'healthy':
-			return EXIT.ok;
-		case 'incomplete':
-		case 'warnings':
-			return EXIT.degraded;
-		case 'problems':
-			return EXIT.refusing;
-		default:
-			return result satisfies never;
-	}
+const EXIT_CODES: Readonly<Record<Diagnosis['result'], ExitCode>> = {
+	healthy: EXIT.ok,
+	incomplete: EXIT.degraded,
+	warnings: EXIT.degraded,
+	problems: EXIT.refusing,
 };
 
 /**
- * Collects observations and diagnoses them. Takes up to 90 s if many probes hang.
+ * Runs all checks. Takes up to 90 s if many probes hang.
  * @throws HekafsError HEKAFS_NOT_ROOT
  */
-export const runChecks = async (
-	context: CommandContext,
-): Promise<{
-	readonly observed: Observations;
-	readonly diagnosis: Diagnosis;
-	readonly json: DiagnosisJson;
-}> => {
+export const runChecks = async (context: CommandContext): Promise<DoctorResult> => {
 	if (process.getuid?.() !== 0)
 		throw new HekafsError('HEKAFS_NOT_ROOT', 'the diagnostic checks require root', {
 			remedy: 'Run the command as root.',
 		});
 	// Imported lazily: the probes need many modules, and other commands must start quickly.
-	const {collectObservations} = await import('../doctor/observe.ts');
-	const {directory, isDefault} = context.run();
-	const observed = await collectObservations({
-		run: directory,
-		runIsDefault: isDefault,
-		socketPath: context.socketPath(),
-		signal: context.signal,
-	});
-	const diagnosis = diagnose(observed);
-	return {observed, diagnosis, json: toDiagnosisJson(diagnosis, observed.self, new Date())};
+	const {runDoctor} = await import('../doctor/observe.ts');
+	const {directory: run, isDefault: runIsDefault} = context.run();
+	return runDoctor({run, runIsDefault, socketPath: context.socketPath(), signal: context.signal});
 };
 
 /** Registers the `doctor` command. */
@@ -191,13 +120,13 @@ export const addDoctor: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async () => {
 				const {terminal} = context;
-				const {diagnosis, json} = await runChecks(context);
+				const {diagnosis} = await runChecks(context);
 				terminal.out(
 					context.json()
-						? toJsonText(json)
+						? toJsonText(diagnosis)
 						: formatDiagnosis(diagnosis, createPainter(terminal.outColours), terminal.width),
 				);
-				return toExitCode(diagnosis.result);
+				return EXIT_CODES[diagnosis.result];
 			}),
 		);
 };

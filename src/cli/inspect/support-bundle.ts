@@ -62,22 +62,10 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				const file = fileArgument ?? resolve(`${directory}.tar.gz`);
 				// Fail before the slow checks. The exclusive create below closes the race.
 				if (existsSync(file)) throw fileExistsError(file);
-				const {json, observed} = await runChecks(context);
-				const report = observed.report.kind === 'seen' ? observed.report.value : null;
+				const result = await runChecks(context);
 				// Imported lazily, because other commands must start quickly.
 				const {collectBundle} = await import('../doctor/support-bundle.ts');
-				const {observeSettings} = await import('../doctor/observe-daemon.ts');
-				const {config} = await observeSettings(context.run().directory);
-				const bundle = await collectBundle(
-					{
-						config,
-						state: observed.state.kind === 'seen' ? observed.state.value : null,
-						generation: report?.gate.generation ?? 0,
-						socketPath: context.socketPath(),
-					},
-					json,
-					report,
-				);
+				const bundle = await collectBundle(result, context.socketPath());
 				const listing = formatContents(bundle);
 				const entries = [...bundle.entries, {name: 'CONTENTS.txt', text: listing}].map(({name, text}) => ({
 					name: `${directory}/${name}`,

@@ -4,7 +4,7 @@ import {Option} from 'commander';
 import {type ArchiveSource, detectCompression, ENCRYPTED_EXTENSION} from '../../store/backup/archive.ts';
 import {extractSafely} from '../../store/backup/restore.ts';
 import {scanTree} from '../../store/backup/scan.ts';
-import {shellQuote} from '../doctor/finding.ts';
+import {quoteWord} from '../../system/util/quote-word.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {
@@ -236,7 +236,7 @@ const recoverFilesystem = async (context: CommandContext, flags: RecoverFlags): 
 	const archive = plan.retired === null ? backup : {...plan.retired, file: retired!};
 	if (!flags.dryRun) requireCompleteSurvey(plan, use);
 	const options = (['from', 'identity', 'use'] as const).map(name =>
-		flags[name] === undefined ? '' : ` --${name} ${shellQuote(flags[name])}`,
+		flags[name] === undefined ? '' : ` --${name} ${quoteWord(flags[name])}`,
 	);
 	const shown = {
 		text: formatRecoveryPlan(plan, archive, Date.now()),

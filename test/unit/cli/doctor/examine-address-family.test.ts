@@ -21,7 +21,7 @@ test('asks for inet6 only if IPv4 is not enough', t => {
 	t.deepEqual(findingCodes({ipv4Only, ...resolveBeta('fd00::2', '10.0.0.2')}), []);
 	for (const need of [
 		resolveBeta('fd00::2'),
-		{names: [], self: {...HEALTHY.self, address: 'fd00::1'}},
+		{names: [], localAddress: 'fd00::1'},
 		{members: asObserved([{...BETA, reach}, GAMMA])},
 	]) {
 		t.deepEqual(findingCodes({ipv4Only, ...need}), ['ipv6-disabled']);
@@ -30,8 +30,9 @@ test('asks for inet6 only if IPv4 is not enough', t => {
 });
 
 test('restarts only the daemons that lack IPv6', t => {
-	const command = (ipv4Only: NonNullable<Observations['ipv4Only']>, units = ['glusterd', 'hekafsd']) =>
-		onlyFinding({ipv4Only, names: [], self: {...HEALTHY.self, address: 'fd00::1', units}}).remedy.command;
+	const command = (ipv4Only: Observations['ipv4Only'], units = ['glusterd', 'hekafsd']) =>
+		onlyFinding({ipv4Only, names: [], localAddress: 'fd00::1', self: {...HEALTHY.self, units}}).remedy
+			.command;
 	t.regex(command(['glusterd.vol'])!, /^sed .* restart glusterd && systemctl restart hekafsd$/);
 	t.is(command(['glusterd']), 'systemctl restart glusterd');
 	t.is(command(['hekafsd'], []), 'hfs_config reload');

@@ -19,7 +19,7 @@ import {NODE_A, NODE_B, SET} from '../../../support/http-node.ts';
 const MTU = {bytes: 1500, device: 'eth0', isDirect: true};
 const withLink = (member: MemberObservation, changes: Partial<LinkMeasurement> = {}): MemberObservation => ({
 	...member,
-	link: {answered: 40, lost: 0, mtu: MTU, dropsLargePackets: false, ...changes},
+	link: {ip: '10.0.0.2', answered: 40, lost: 0, mtu: MTU, dropsLargePackets: false, ...changes},
 });
 const observe = (...members: MemberObservation[]) => ({members: asObserved(members)});
 const LOSSY = {answered: 36, lost: 4};

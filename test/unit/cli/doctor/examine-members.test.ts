@@ -1,6 +1,6 @@
 /** Findings about other nodes: blocked ports, firewall commands, replaced machines and network partitions. */
 import test from 'ava';
-import {openPortCommand, printJoinCommand} from '../../../../src/cli/doctor/commands.ts';
+import {openPortCommand} from '../../../../src/cli/doctor/commands.ts';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
 import {type Epoch, type NodeUuid} from '../../../../src/membership/ids.ts';
 import {reasonFor} from '../../../../src/membership/reasons.ts';
@@ -32,7 +32,7 @@ test('opens a blocked remote port in the firewall of that node', t => {
 		clock: asUnobserved('x'),
 		reach: asUnobserved('x'),
 	};
-	t.is(onlyFinding({members: asObserved([blocked, GAMMA])}).remedy.command, null);
+	t.is(onlyFinding({members: asObserved([blocked, GAMMA])}).remedy.command, 'hfs_config doctor');
 	t.deepEqual(findingCodes({members: asObserved([{...BETA, glusterd: failedPort('refused', 24_007)}])}), [
 		'glusterd-down',
 	]);
@@ -69,29 +69,27 @@ test('reports inbound ports that other members cannot reach', t => {
 	const reach = (...ports: typeof REACH.ports) => ({
 		members: asObserved([{...BETA, reach: asObserved({...REACH, ports})}, GAMMA]),
 	});
-	const self = {...HEALTHY.self, firewall: {kind: 'iptables', chains: []} as const};
-	const {subject, remedy} = onlyFinding({...reach(failedPort('silent', 24_100)), self});
+	const firewall = {kind: 'iptables', chains: []} as const;
+	const {subject, remedy} = onlyFinding({...reach(failedPort('silent', 24_100)), firewall});
 	t.deepEqual([subject, remedy.on], [`${NODE_A}:24100`, null]);
 	t.is(remedy.command, 'iptables -I INPUT -p tcp --dport 24100 -j ACCEPT');
 	t.deepEqual(
-		findingCodes({...reach(failedPort('refused', 8080)), listening: asObserved([])}),
+		findingCodes({...reach(failedPort('refused', 8080)), listening: []}),
 		[],
 		'reported by the local checks',
 	);
 	for (const port of [8080, 24_100]) {
-		const rejected = onlyFinding({...reach(failedPort('refused', port)), self});
+		const rejected = onlyFinding({...reach(failedPort('refused', port)), firewall});
 		t.deepEqual([rejected.code, rejected.subject], ['port-blocked', `${NODE_A}:${port}`]);
 		t.is(rejected.remedy.command, `iptables -I INPUT -p tcp --dport ${port} -j ACCEPT`);
 	}
-	const unknown = diagnose({...HEALTHY, ...reach(failedPort('refused', 8080)), listening: asUnobserved('x')});
-	t.deepEqual([unknown.result, unknown.unchecked[0]?.check], ['incomplete', 'ports']);
 	const blocked = {reach: asObserved({...REACH, ports: [failedPort('silent', 24_100)]})};
 	const both = onlyFinding({
 		members: asObserved([
 			{...BETA, ...blocked},
 			{...GAMMA, ...blocked},
 		]),
-		self,
+		firewall,
 	});
 	t.regex(both.text, /^beta .* cannot reach port 24100.* \(also reported by 1 other node\)$/);
 	const name = onlyFinding(reach(failedPort('unresolved', 8080), failedPort('unresolved', 24_100)));
@@ -112,8 +110,8 @@ test('reports inbound ports that other members cannot reach', t => {
 		'firewall-cmd --add-port=1/tcp && firewall-cmd --permanent --add-port=1/tcp',
 	);
 	t.is(openPortCommand({kind: 'ufw', chains: []}, 1), 'ufw allow 1/tcp');
-	t.is(openPortCommand({kind: 'none', chains: []}, 1), undefined);
-	t.is(openPortCommand({kind: 'nftables', chains: []}, 1), undefined);
+	t.is(openPortCommand({kind: 'none', chains: []}, 1), null);
+	t.is(openPortCommand({kind: 'nftables', chains: []}, 1), null);
 });
 
 test('removes a lost member before probing the new machine that has its name', t => {
@@ -134,7 +132,7 @@ test('removes a lost member before probing the new machine that has its name', t
 	t.deepEqual([server.code, server.subject, server.remedy.on], ['node-replaced', NODE_B, null]);
 	t.is(server.remedy.command, null, 'without the first of two servers there is no quorum');
 	const member = onlyFinding({addresses: [], members: asObserved([BETA, {...GAMMA, ...fresh}])});
-	const command = `hfs_config remove ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma && ${printJoinCommand(HEALTHY.self)}`;
+	const command = `hfs_config remove ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma && token=$(hfs_config token) && echo "hfs_config join $token"`;
 	t.is(member.remedy.command, command);
 	const set = makeServerSet(FILESYSTEM, 1 as Epoch, [
 		...SET.servers,
@@ -184,14 +182,9 @@ test('blames the local network on a partitioned node, and never advises retiring
 		const members = asObserved([without(BETA, result), without(GAMMA, result)]);
 		const alone = onlyFinding({report, members});
 		t.is(alone.code, 'node-isolated');
-		t.regex(
-			alone.text,
-			/reaches none of the 2 other nodes \(no response from beta, gamma\); .* eth0 with address 10\.0\.0\.1$/,
-		);
-		t.is(alone.remedy.command, 'ip -br address; ping -c 3 -W 2 beta');
+		t.is(alone.text, 'this node reaches none of the 2 other nodes (no response from beta, gamma)');
+		t.is(alone.remedy.command, 'ip -br address; ip route; ping -c 3 -W 2 beta');
 		t.notRegex(JSON.stringify(diagnose({...HEALTHY, report, members})), /retire/);
-		t.regex(onlyFinding({report, members, outboundRoute: asObserved(null)}).text, /no route to them/);
-		t.notRegex(onlyFinding({report, members, outboundRoute: asUnobserved('x')}).text, /;/);
 	}
 	const gamma = {...GAMMA, report: asObserved(doctorReport({set, servers: []}))};
 	const one = onlyFinding({report, members: asObserved([without(BETA, 'silent'), gamma])});

@@ -17,6 +17,7 @@ import {
 	GAMMA,
 	HEALTHY,
 	onlyFinding,
+	STALE_MOUNT,
 	withReasons,
 } from '../../../support/doctor-observations.ts';
 import {NODE_A, NODE_B, SET} from '../../../support/http-node.ts';
@@ -68,11 +69,7 @@ test('counts a reason as a problem or a warning by its code', t => {
 
 test("lists the reasons in their order, after the doctor's own findings", t => {
 	const reasons = withReasons(reasonFor.mountFailed('x'), reasonFor.diskFull(SET.servers[0]!));
-	t.deepEqual(findingCodes({...reasons, staleMounts: asObserved([{path: '/m', pid: null}])}), [
-		'mount-leftover',
-		'mount-failed',
-		'disk-full',
-	]);
+	t.deepEqual(findingCodes(reasons, STALE_MOUNT), ['mount-leftover', 'mount-failed', 'disk-full']);
 });
 
 test('names the process on a local port while hekafsd is down, and otherwise leaves that to hekafsd', t => {
@@ -80,7 +77,7 @@ test('names the process on a local port while hekafsd is down, and otherwise lea
 		[8080, 'port-in-use'],
 		[24_100, 'brick-down'],
 	] as const) {
-		const occupiedPorts = asObserved([{port, description: 'nc'}]);
+		const occupiedPorts = [{port, description: 'nc'}];
 		const finding = onlyFinding({occupiedPorts, report: asUnobserved('x')});
 		t.is(finding.code, code);
 		t.regex(`${finding.text} ${finding.remedy.text}`, /in use by nc Stop that process/);

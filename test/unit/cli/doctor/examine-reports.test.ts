@@ -1,4 +1,4 @@
-/** The doctor's comparison of validators between nodes. */
+/** The doctor's comparison of validators between nodes, and its warning of a low disk. */
 import test from 'ava';
 import {type Observations} from '../../../../src/cli/doctor/observations.ts';
 import {type StatusReport} from '../../../../src/membership/report.ts';
@@ -61,4 +61,11 @@ test('does not warn if validators are equal, a digest is unknown, or the node is
 		findingCodes(withValidators({a: '1'}, {reasons: [{code: 'starting', text: '', remedy: ''}]})),
 		[],
 	);
+});
+
+test('warns of a disk that is low on space', t => {
+	const space = {level: 'low', freeBytes: 100 << 20, freeInodes: null} as const;
+	const {code, text} = onlyFinding({report: asObserved(doctorReport({space}))});
+	t.is(code, 'disk-low');
+	t.regex(text, /100 MiB free/);
 });

@@ -1,4 +1,4 @@
-/** Findings about keys, untrusted peers, wrong addresses and occupied ports. */
+/** Findings about untrusted peers, wrong addresses and occupied ports. */
 import test from 'ava';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
 import {type MemberObservation, type Observations} from '../../../../src/cli/doctor/observations.ts';
@@ -11,6 +11,7 @@ import {
 	findingCodes,
 	GAMMA,
 	HEALTHY,
+	listPassed,
 	onlyFinding,
 	REACH,
 	doctorReport,
@@ -43,23 +44,11 @@ const untrusted = (
 	...changes,
 });
 
-test('an exposed key is restricted, and rotated if hekafsd runs', t => {
-	const keys = asObserved({kind: 'key-exposed', file: '/s/node.pem', problem: 'x'} as const);
-	const restrict = 'chown root /s/node.pem && chmod 600 /s/node.pem';
-	t.is(onlyFinding({keys}).remedy.command, `${restrict} && hfs_config rotate-key`);
-	t.is(onlyFinding({keys, report: asUnobserved('x')}).remedy.command, restrict);
-});
-
-test('a damaged key or keyring and a missing openssl are findings', t => {
+test('a node without a usable key blames no peer', t => {
 	const members = asObserved(
 		[BETA, GAMMA].map(member => ({...member, ...NO_REPORT, listed: 'never' as const})),
 	);
-	for (const kind of ['key-invalid', 'keyring-invalid'] as const) {
-		const {code, remedy} = onlyFinding({members, keys: asObserved({kind, file: '/f', problem: 'x'})});
-		t.deepEqual([code, remedy.command], [kind, 'mv /f /f.damaged']);
-		t.regex(remedy.text, /hfs_config join/);
-	}
-	t.is(onlyFinding({hasOpenssl: asObserved(false)}).remedy.command, 'apt-get install -y openssl');
+	t.deepEqual(findingCodes({members, keys: {kind: 'none'}}), []);
 });
 
 test('an untrusted client is one warning, with nothing left unchecked', t => {
@@ -92,20 +81,20 @@ test('a node that has not joined gets one finding, also while hekafsd is down', 
 	const members = asObserved([GAMMA, BETA].map(member => untrusted(member, {has: 'keyring'})));
 	const cases: ReadonlyArray<Partial<Observations>> = [
 		{
-			keys: asObserved({kind: 'no-keyring'}),
+			keys: {kind: 'no-keyring'},
 			report: asObserved(doctorReport({set: null}, reasonFor.notJoined('gamma'))),
 		},
-		{keys: asObserved({kind: 'no-keyring'}), report: asUnobserved('x'), state: asObserved(CLIENT_STATE)},
-		{keys: asObserved({kind: 'not-listed', revocation: undefined}), report: asUnobserved('x')},
+		{keys: {kind: 'no-keyring'}, report: asUnobserved('x'), state: asObserved(CLIENT_STATE)},
+		{keys: {kind: 'not-listed', revocation: undefined}, report: asUnobserved('x')},
 	];
 	for (const changes of cases) {
 		const {code, remedy} = onlyFinding({...changes, members});
 		t.is(code, 'not-joined');
 		t.regex(remedy.text, /hfs_config join TOKEN/);
 	}
-	const {unchecked, passed} = diagnose({...HEALTHY, ...cases[0], members});
-	t.is(unchecked.length, 1);
-	t.false(passed.includes('clocks'));
+	const diagnosis = diagnose({...HEALTHY, ...cases[0], members});
+	t.is(diagnosis.unchecked.length, 1);
+	t.false(listPassed(diagnosis).includes('clocks'));
 });
 
 const beta = (ip: string, ...holders: readonly NodeUuid[]) => ({node: NODE_B, name: 'beta', ip, holders});

@@ -3,13 +3,9 @@ import {createServer} from 'node:http';
 import {type AddressInfo} from 'node:net';
 import test from 'ava';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
-import {identifyHolders, probeAddresses} from '../../../../src/cli/doctor/observe-keys.ts';
-import {
-	listOtherNodes,
-	observeMembers,
-	type MemberQuery,
-} from '../../../../src/cli/doctor/observe-members.ts';
-import {parseListeningPorts} from '../../../../src/cli/doctor/observe-network.ts';
+import {observeMember, probeAddresses, type MemberQuery} from '../../../../src/cli/doctor/observe-members.ts';
+import {observeNetwork} from '../../../../src/cli/doctor/observe-network.ts';
+import {listOtherNodes} from '../../../../src/cli/doctor/observe.ts';
 import {HEALTHY, doctorReport, asObserved} from '../../../support/doctor-observations.ts';
 import {
 	memberCredentials,
@@ -41,15 +37,15 @@ test('measures a clock skew of one hour from the time in a report', async t => {
 	await using node = await startNode({
 		report: () => doctorReport({time: new Date(Date.now() + 3_600_000).toISOString()}),
 	});
-	const [member] = await observeMembers([MEMBER], buildQuery(node));
-	const clock = member!.clock.kind === 'seen' ? member!.clock.value : undefined;
+	const member = await observeMember(MEMBER, buildQuery(node));
+	const clock = member.clock.value;
 	t.true(Math.abs(clock!.aheadMs - 3_600_000) <= clock!.uncertaintyMs + 10);
-	t.is(member!.http.result, 'open');
+	t.is(member.http.result, 'open');
 	const {findings} = diagnose({
 		...HEALTHY,
 		self: {...HEALTHY.self, uuid: NODE_B},
 		addresses: [],
-		members: asObserved([{...member!, glusterd: {port: 24_007, result: 'open', problem: ''}}]),
+		members: asObserved([{...member, glusterd: {port: 24_007, result: 'open', problem: ''}}]),
 	});
 	t.deepEqual(
 		findings.map(({code, subject}) => [code, subject]),
@@ -59,18 +55,18 @@ test('measures a clock skew of one hour from the time in a report', async t => {
 
 test('sends a reachability request unless this node has no key', async t => {
 	await using node = await startNode();
-	const [asked] = await observeMembers([MEMBER], buildQuery(node));
-	t.is(asked!.reach.kind, 'seen');
+	const asked = await observeMember(MEMBER, buildQuery(node));
+	t.truthy(asked.reach.value);
 	t.deepEqual(node.calls, [{name: 'reach', request: {from: NODE_B, ports: [8080]}}]);
-	const [without] = await observeMembers([MEMBER], buildQuery(node, {credentials: undefined}));
-	t.is(without!.reach.kind, 'unseen');
+	const without = await observeMember(MEMBER, buildQuery(node, {credentials: undefined}));
+	t.truthy(without.reach.problem);
 	t.is(node.calls.length, 1);
 });
 
 test('a peer that does not list this node is identified by its public report', async t => {
 	await using node = await startNode();
-	const [member] = await observeMembers(
-		[MEMBER],
+	const member = await observeMember(
+		MEMBER,
 		buildQuery(node, {credentials: memoryCredentials(await newKey())}),
 	);
 	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A}});
@@ -79,25 +75,24 @@ test('a peer that does not list this node is identified by its public report', a
 test('recognizes a listener without TLS', async t => {
 	await using server = createServer((_, response) => response.end('hello')).listen(0, '127.0.0.1');
 	await once(server, 'listening');
-	const [member] = await observeMembers([MEMBER], buildQuery(server.address() as AddressInfo));
+	const member = await observeMember(MEMBER, buildQuery(server.address() as AddressInfo));
 	t.like(member, {has: 'no-tls', claim: null});
 });
 
 test('an address is attributed to the member whose certificate any of its ports presents', async t => {
 	await using node = await startNode();
 	const closed = await reservePort(t);
-	const probes = await probeAddresses([{...MEMBER, uuid: NODE_C}], [closed, node.port], credentials);
-	t.deepEqual(identifyHolders(probes, credentials, NODE_B), [
-		{node: NODE_C, name: '127.0.0.1', ip: '127.0.0.1', holders: [NODE_A]},
-	]);
+	const query = {self: NODE_B, set: null, credentials};
+	const listAddresses = await probeAddresses([{...MEMBER, uuid: NODE_C}], [closed, node.port], query);
+	t.deepEqual(listAddresses(), [{node: NODE_C, name: '127.0.0.1', ip: '127.0.0.1', holders: [NODE_A]}]);
 });
 
 test('reports the port results of a stopped member and sends no requests', async t => {
 	const gone = {port: await reservePort(t)};
-	const [member] = await observeMembers([MEMBER], buildQuery(gone, {set: SET}));
-	t.is(member!.http.result, 'refused');
-	t.deepEqual([member!.report.kind, member!.clock.kind, member!.reach.kind], ['unseen', 'unseen', 'unseen']);
-	t.is(member!.brick?.port, 24_100);
+	const member = await observeMember(MEMBER, buildQuery(gone, {set: SET}));
+	t.is(member.http.result, 'refused');
+	for (const {problem} of [member.report, member.clock, member.reach]) t.truthy(problem);
+	t.is(member.brick?.port, 24_100);
 	t.deepEqual(
 		(await probePorts(['no-such-name.invalid'], [80])).map(({result}) => result),
 		['unresolved'],
@@ -124,17 +119,16 @@ test('probes only the known addresses of the requesting node', async t => {
 	});
 });
 
-test('ignores ports that listen only on loopback', t => {
-	const lines = [
-		'LISTEN 0      511                *:8080            *:*',
-		'LISTEN 0      10           0.0.0.0:24100      0.0.0.0:*   ',
-		'LISTEN 0      4096 10.0.0.1%eth0:53        0.0.0.0:*   ',
-		'LISTEN 0      4096       127.0.0.1:631        0.0.0.0:*   ',
-		'LISTEN 0      4096           [::1]:632           [::]:*   ',
-		'LISTEN 0      4096            [::]:22            [::]:*   ',
-		'',
-	];
-	t.deepEqual(parseListeningPorts(lines.join('\n')), [8080, 24_100, 53, 22]);
+test('finds a foreign listener on a port of this node, and does not count one on loopback as listening', async t => {
+	await using server = createServer().listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	const {port} = server.address() as AddressInfo;
+	const network = await observeNetwork({address: 'localhost', listen: {host: '::', port}}, undefined, [
+		MEMBER,
+	]);
+	t.false(network.listening.includes(port));
+	t.like(network, {localAddress: '127.0.0.1', occupiedPorts: [{port}]});
+	t.true(network.ipv4Only.includes('hekafsd'));
 });
 
 test('lists members and servers that glusterd does not know, but not this node', t => {

@@ -4,18 +4,24 @@ import test from 'ava';
 import {formatDiagnosis} from '../../../../src/cli/inspect/doctor.ts';
 import {createPainter} from '../../../../src/cli/terminal.ts';
 import {diagnose} from '../../../../src/cli/doctor/diagnose.ts';
+import {createFinding, type Finding} from '../../../../src/cli/doctor/finding.ts';
 import {type Observations} from '../../../../src/cli/doctor/observations.ts';
 import {
 	BETA,
 	GAMMA,
 	HEALTHY,
+	STALE_MOUNT,
 	withReasons,
 	asObserved,
 	asUnobserved,
 } from '../../../support/doctor-observations.ts';
 
-const render = (changes: Partial<Observations>): string =>
-	formatDiagnosis(diagnose({...HEALTHY, ...changes}), createPainter(false), 100);
+const GLUSTERD_DOWN = createFinding('glusterd-down', 'alpha', 'glusterd is not running', {
+	command: 'glusterd',
+});
+
+const render = (changes: Partial<Observations>, ...local: readonly Finding[]): string =>
+	formatDiagnosis(diagnose({...HEALTHY, ...changes}, local), createPainter(false), 100);
 
 test('prints one line per check and a summary on a healthy node', t => {
 	t.regex(render({}), /^(\u2713 .+\n){15}\nAll 15 checks passed\.\n$/);
@@ -23,14 +29,10 @@ test('prints one line per check and a summary on a healthy node', t => {
 });
 
 test('marks problems, warnings and incomplete checks, with details below each check', t => {
-	const text = render({
-		glusterd: asObserved({kind: 'down', problem: 'glusterd is not running'}),
-		staleMounts: asObserved([{path: '/m', pid: null}]),
-		routes: asUnobserved('routes: timed out'),
-	});
+	const text = render({routes: asUnobserved('routes: timed out')}, GLUSTERD_DOWN, STALE_MOUNT);
 	t.regex(
 		text,
-		/^\u2717 glusterd\n {4}glusterd-down: glusterd is not running\n {6}Impact: .+\n {6}Remedy: Start glusterd\.\n {8}glusterd\n\u2713/m,
+		/^\u2717 glusterd\n {4}glusterd-down: glusterd is not running\n {6}Impact: .+\n {6}Remedy: Start it\.\n {8}glusterd\n\u2713/m,
 	);
 	t.regex(text, /^\u26A0 Mounts\n {4}mount-leftover: /m);
 	t.regex(text, /^\? Routes to other nodes\n {4}Not checked: routes: timed out\n/m);
@@ -55,5 +57,5 @@ test('names the node of a remote command in a shell comment', t => {
 	);
 	t.is(pasted?.[1], diagnosis.findings[0]!.remedy.command ?? '');
 	t.notThrows(() => execFileSync('sh', ['-n'], {input: pasted![0]}));
-	t.notRegex(render({glusterd: asObserved({kind: 'down', problem: 'x'})}), /^ *#/m);
+	t.notRegex(render({}, GLUSTERD_DOWN), /^ *#/m);
 });
