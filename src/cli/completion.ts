@@ -4,8 +4,7 @@
  */
 import {Argument} from 'commander';
 import {EXIT} from '../system/errors.ts';
-import {toJsonText} from '../cluster/api/responses.ts';
-import {type RegisterCommand} from './context.ts';
+import {type RegisterCommand, printResult} from './context.ts';
 import {type CommandModel, buildCommandModel, type OptionModel} from './manual/model.ts';
 import {listNodeNames} from './find-node.ts';
 import {fetchStatus} from './inspect/status.ts';
@@ -180,7 +179,7 @@ export const registerCompletion: RegisterCommand = (program, context) => {
 			// oxlint-disable-next-line typescript/require-await -- commands are asynchronous
 			context.wrapAction(async (shell: Shell) => {
 				const script = generateCompletion(shell, buildCommandModel(program));
-				context.terminal.out(context.json() ? toJsonText({shell, script}) : script);
+				printResult(context, {shell, script}, script);
 				return EXIT.ok;
 			}),
 		);
@@ -194,7 +193,7 @@ export const registerNodeNames: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async () => {
 				const names = listNodeNames((await fetchStatus(context)).report);
-				context.terminal.out(context.json() ? toJsonText({names}) : names.map(name => `${name}\n`).join(''));
+				printResult(context, {names}, names.map(name => `${name}\n`).join(''));
 				return EXIT.ok;
 			}),
 		);

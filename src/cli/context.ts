@@ -1,13 +1,15 @@
-/** The context shared by all hfs_config commands, and the helper that runs a daemon operation. */
+/** The context shared by all hfs_config commands, and the helpers that call the daemon and print results. */
 import {type Command} from 'commander';
+import type * as z from 'zod';
 import {EXIT, type ExitCode, HekafsError} from '../system/errors.ts';
 import {toJsonText} from '../cluster/api/responses.ts';
-import {runControl} from '../cluster/api/control-client.ts';
+import {runControl, invalidResponseError, queryControl} from '../cluster/api/control-client.ts';
 import {type ControlResult} from '../cluster/api/control.ts';
-import {type ControlBody, type OperationPath} from '../cluster/api/control-endpoints.ts';
+import {type ControlBody, type OperationPath, type QueryPath} from '../cluster/api/control-endpoints.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {summarizeSteps} from './phases.ts';
 import {createProgressDisplay, type Terminal} from './terminal.ts';
+import {decodeJson} from '../membership/decode.ts';
 
 export interface CommandContext {
 	readonly terminal: Terminal;
@@ -29,18 +31,32 @@ export interface CommandContext {
 /** Registers one command with the program. */
 export type RegisterCommand = (program: Command, context: CommandContext) => void;
 
-/** Maps the health to the exit code of `hfs_config status`. */
-export const healthExitCode = (health: StatusReport['health']): ExitCode => {
-	switch (health) {
-		case 'healthy':
-			return EXIT.ok;
-		case 'degraded':
-			return EXIT.degraded;
-		case 'refusing':
-			return EXIT.refusing;
-		default:
-			return health satisfies never;
-	}
+/** Maps the health to the exit code of `hfs_config status`. An operation that reports none has succeeded. */
+export const healthExitCode = (health: StatusReport['health'] = 'healthy'): ExitCode =>
+	({healthy: EXIT.ok, degraded: EXIT.degraded, refusing: EXIT.refusing})[health];
+
+/** Prints a command's result: the value with `--json`, and otherwise the text. */
+export const printResult = ({terminal, json}: CommandContext, value: unknown, text: string | Buffer): void =>
+	terminal.out(json() ? toJsonText(value) : text);
+
+/** Prints a result that is only a message, given without its final newline. */
+export const printMessage = (context: CommandContext, text: string): void =>
+	printResult(context, {text}, `${text}\n`);
+
+/** Returns the response to a query of the daemon. Throws as `runOperation`. */
+export const runQuery = async (
+	{socketPath, signal}: CommandContext,
+	path: QueryPath | '/v1/status',
+): Promise<string> => queryControl(path, {socketPath: socketPath(), signal});
+
+/**
+ * Parses a response, or one of its lines. The control client has already limited the size.
+ * @throws HekafsError HEKAFS_PEER_INVALID
+ */
+export const parseResponse = <T>(json: string, schema: z.ZodType<T>): T => {
+	const decoded = decodeJson(Buffer.from(json), schema, Infinity);
+	if (decoded.ok) return decoded.value;
+	throw invalidResponseError(`invalid response from hekafsd: ${decoded.problem}`);
 };
 
 /**
@@ -63,30 +79,40 @@ export const runOperation = async <P extends OperationPath>(
 			...(onLine !== undefined && {onLine}),
 		});
 		progress.clear();
-		if (result.text !== '') {
-			if (context.json()) context.terminal.out(toJsonText(result));
-			else context.terminal.out(result.text.endsWith('\n') ? result.text : `${result.text}\n`);
-		}
+		if (result.text !== '') printResult(context, result, result.text.replace(/\n?$/, '\n'));
 		return result;
 	} finally {
 		progress.clear();
 	}
 };
 
+/** Runs an operation, and returns its lines as JSON values. Throws as `runOperation`. */
+export const fetchLines = async <P extends OperationPath>(
+	context: CommandContext,
+	path: P,
+	body: ControlBody<P>,
+): Promise<readonly unknown[]> => {
+	const lines: unknown[] = [];
+	await runOperation(context, path, body, line => lines.push(JSON.parse(line)));
+	return lines;
+};
+
 /**
  * Asks the user to confirm by typing a word.
  * @param command The command line to suggest if there is no terminal.
+ * @param advice What to do before running that command.
  * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
  */
 export const confirmByTyping = async (
-	{terminal, signal}: CommandContext,
+	{terminal, signal}: Pick<CommandContext, 'terminal' | 'signal'>,
 	word: string,
 	command: string,
+	advice = 'Preview the changes with --dry-run',
 ): Promise<void> => {
 	const typed = await terminal.ask(`Type ${word} to continue: `, signal);
 	if (typed === undefined)
 		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
-			remedy: `Preview the changes with --dry-run, then run: ${command} --yes`,
+			remedy: `${advice}, then run: ${command} --yes`,
 		});
 	if (typed.trim() !== word)
 		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${word}', got '${typed.trim()}'`, {

@@ -1,12 +1,11 @@
 /** Lists hfs_config's commands. The help, the manual page and shell completion are generated from them. */
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../system/errors.ts';
-import {toJsonText} from '../cluster/api/responses.ts';
 import {VERSION} from '../system/version.ts';
 import {registerApply, registerUndo} from './files/apply.ts';
 import {registerBackup} from './files/backup.ts';
 import {registerCompletion, registerNodeNames} from './completion.ts';
-import {type RegisterCommand} from './context.ts';
+import {type RegisterCommand, printResult} from './context.ts';
 import {createProgram} from './create-program.ts';
 import {registerDiff} from './files/diff.ts';
 import {registerEdit} from './files/edit.ts';
@@ -45,7 +44,7 @@ const registerVersion: RegisterCommand = (program, context) => {
 		.addHelpText('after', '\nExample: show the installed version\n  hfs_config version')
 		.action(
 			context.wrapAction(async () => {
-				context.terminal.out(context.json() ? toJsonText({version: VERSION}) : `${VERSION}\n`);
+				printResult(context, {version: VERSION}, `${VERSION}\n`);
 				return Promise.resolve(EXIT.ok);
 			}),
 		);

@@ -1,6 +1,5 @@
 /** Sends a planned change to hekafsd as one transaction: the common part of apply, edit, undo, restore and init. */
 import {hostname} from 'node:os';
-import {type OperationPath, type ControlBody} from '../../cluster/api/control-endpoints.ts';
 import {type CommitLine} from '../../cluster/api/control-handlers.ts';
 import {sanitizeText} from '../../cluster/api/responses.ts';
 import {XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
@@ -21,7 +20,7 @@ import {type TransactionOutcome} from '../../store/transaction/transactions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath, pathToBytes, getParentPath} from '../../system/util/byte-path.ts';
 import {groupBy} from '../../system/util/group-by.ts';
-import {type CommandContext, runOperation} from '../context.ts';
+import {type CommandContext, runOperation, fetchLines} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
 import {formatLogLine} from './log.ts';
@@ -67,17 +66,6 @@ export const requireNothingInTheWay = ({inTheWay: [path]}: RestorePlan, source: 
 			`${displayPath(path)} is a directory, but has another type in ${source}`,
 			{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
 		);
-};
-
-/** Runs an operation, and returns its lines as JSON values. Throws as `runOperation`. */
-export const fetchLines = async <P extends OperationPath>(
-	context: CommandContext,
-	path: P,
-	body: ControlBody<P>,
-): Promise<readonly unknown[]> => {
-	const lines: unknown[] = [];
-	await runOperation(context, path, body, line => lines.push(JSON.parse(line)));
-	return lines;
 };
 
 /** Returns the error for paths that another writer has changed, with their last entries in the log. */

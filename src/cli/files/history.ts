@@ -5,20 +5,22 @@ import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {type ControlRequest} from '../../cluster/api/control-endpoints.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {decodeJson} from '../../membership/decode.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {formatUser, lookUpAccountName} from './accounts.ts';
-import {runOperation, type RegisterCommand, type CommandContext} from '../context.ts';
+import {
+	runOperation,
+	type RegisterCommand,
+	type CommandContext,
+	parseResponse,
+	printResult,
+} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {formatCount, formatSize} from '../format.ts';
 import {fetchStatus} from '../inspect/status.ts';
-
-const MAX_LINE_BYTES = 4 * 1024 * 1024;
 
 /** Abbreviates a version's SHA-256 for display. */
 export const shortenHash = (hash: string): string => hash.slice(0, 12);
@@ -38,14 +40,6 @@ const versionSchema = z.object({
 	author: z.object({node: z.string(), uid: z.int()}).optional(),
 });
 export type FileVersion = z.infer<typeof versionSchema>;
-
-const parseVersion = (json: string): FileVersion => {
-	const decoded = decodeJson(Buffer.from(json), versionSchema, MAX_LINE_BYTES);
-	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
-		remedy: 'Use the hfs_config of the same version as hekafsd.',
-	});
-};
 
 const currentDirectory = (): string | undefined => {
 	try {
@@ -113,9 +107,7 @@ const formatHistory = (
 		];
 	});
 	const header = ['VERSION', 'TIME', 'SIZE', 'MODE', 'OWNER', 'AUTHOR', isDirectory ? 'PATH' : 'REF'];
-	return renderRows([header, ...rows].map(row => row.map(text => ({text}))))
-		.map(row => `${row}\n`)
-		.join('');
+	return `${renderRows([header, ...rows]).join('\n')}\n`;
 };
 
 /**
@@ -124,7 +116,9 @@ const formatHistory = (
  */
 const fetchVersions = async (context: CommandContext, file: string): Promise<readonly FileVersion[]> => {
 	const versions: FileVersion[] = [];
-	await runOperation(context, '/v1/history', {path: file}, line => versions.push(parseVersion(line)));
+	await runOperation(context, '/v1/history', {path: file}, line =>
+		versions.push(parseResponse(line, versionSchema)),
+	);
 	return versions;
 };
 
@@ -220,7 +214,7 @@ export const fetchVersion = async (
 	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line =>
 		lines.push(line),
 	);
-	const version = parseVersion(lines.pop() ?? '');
+	const version = parseResponse(lines.pop() ?? '', versionSchema);
 	// Cast: only root can serve this socket.
 	const pieces = lines.map(line => Buffer.from((JSON.parse(line) as {piece: string}).piece, 'base64'));
 	return {version, content: Buffer.concat(pieces), file: path.join(mountpoint, version.path)};
@@ -283,9 +277,7 @@ export const registerShow: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async (spec: string) => {
 				const {content, version} = await fetchVersion(context, await resolvePathArgument(context, spec));
-				context.terminal.out(
-					context.json() ? toJsonText({...version, content: content.toString('base64')}) : content,
-				);
+				printResult(context, {...version, content: content.toString('base64')}, content);
 				return EXIT.ok;
 			}),
 		);

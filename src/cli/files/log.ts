@@ -1,17 +1,14 @@
 /** `hfs_config log`: shows the cluster's audit log: who changed what, and when. */
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {decodeJson} from '../../membership/decode.ts';
 import {formatUser, lookUpAccount} from './accounts.ts';
-import {runOperation, type RegisterCommand} from '../context.ts';
+import {runOperation, type RegisterCommand, parseResponse} from '../context.ts';
 import {resolvePathArgument} from './history.ts';
 import {parseNodeUuid} from '../../membership/ids.ts';
 import {createNodeNamer, findNode} from '../find-node.ts';
 import {formatSize, formatCount} from '../format.ts';
 import {AT_HELP, parseSince} from './past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
-
-const MAX_LINE_BYTES = 1024 * 1024;
 
 const lineSchema = z.object({
 	after: z
@@ -75,14 +72,7 @@ export const parseUser = (text: string, passwd: string): number => {
  * Parses one line of `/v1/log`.
  * @throws HekafsError HEKAFS_PEER_INVALID for a malformed line.
  */
-export const parseLogLine = (json: string): z.infer<typeof lineSchema> => {
-	const decoded = decodeJson(Buffer.from(json), lineSchema, MAX_LINE_BYTES);
-	if (!decoded.ok)
-		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
-			remedy: 'Use the hfs_config of the same version as hekafsd.',
-		});
-	return decoded.value;
-};
+export const parseLogLine = (json: string): z.infer<typeof lineSchema> => parseResponse(json, lineSchema);
 
 /** Formats one line of `/v1/log` as time, node, user, process, operation, path and result. Throws as `parseLogLine`. */
 export const formatLogLine = (json: string, nodeName: (uuid: string) => string): string => {

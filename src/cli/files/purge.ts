@@ -1,9 +1,14 @@
 /** `hfs_config purge`: erases the past contents of a file or directory. */
 import {EXIT} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {type PurgeLine} from '../../repair/purge/purge.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
-import {confirmByTyping, type RegisterCommand, runOperation, type CommandContext} from '../context.ts';
+import {
+	confirmByTyping,
+	type RegisterCommand,
+	type CommandContext,
+	printResult,
+	fetchLines,
+} from '../context.ts';
 import {formatCount} from '../format.ts';
 import {resolvePathArgument} from './history.ts';
 
@@ -12,11 +17,12 @@ const BACKUPS_NOTE =
 
 /** Runs a request, and groups its lines by kind. `asOf` is as in `PurgeRequest`. */
 const requestPurge = async (context: CommandContext, path: string, asOf?: number) => {
-	const lines: PurgeLine[] = [];
 	// Cast: only root can serve this socket.
-	await runOperation(context, '/v1/purge', {path, asOf, pid: process.pid}, text =>
-		lines.push(JSON.parse(text) as PurgeLine),
-	);
+	const lines = (await fetchLines(context, '/v1/purge', {
+		path,
+		asOf,
+		pid: process.pid,
+	})) as readonly PurgeLine[];
 	return {
 		asOf: lines.find(line => line.kind === 'summary')?.asOf,
 		history: lines.filter(line => line.kind === 'history').map(({path, versions}) => ({path, versions})),
@@ -72,9 +78,7 @@ Example: erase a key that was removed
 					if (!dryRun && !yes)
 						await confirmByTyping(context, 'purge', `hfs_config purge ${quoteWord(given)}`);
 					const result = dryRun ? plan : await requestPurge(context, path, plan.asOf);
-					out(
-						context.json() ? toJsonText({...result, asOf: undefined, dryRun}) : formatResult(result, dryRun),
-					);
+					printResult(context, {...result, asOf: undefined, dryRun}, formatResult(result, dryRun));
 					return result.unreached.length === 0 ? EXIT.ok : EXIT.degraded;
 				},
 			),

@@ -22,9 +22,9 @@ import {
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {compileGlobs, namesDirectory} from '../../system/util/globs.ts';
-import {type CommandContext} from '../context.ts';
+import {type CommandContext, fetchLines} from '../context.ts';
 import {formatSize} from '../format.ts';
-import {type Proposal, fetchLines} from './commit.ts';
+import {type Proposal} from './commit.ts';
 import {type Inexactness} from './past-files.ts';
 
 /** Unlike TMPDIR, it is accessible to the validators' user, and shared with a service that has PrivateTmp. */

@@ -3,9 +3,8 @@ import {type Diagnosis} from '../doctor/diagnose.ts';
 import {type Finding} from '../doctor/finding.ts';
 import {type DoctorResult} from '../doctor/observe.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {wrap} from '../../system/util/text-table.ts';
-import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {type RegisterCommand, type CommandContext, printResult} from '../context.ts';
 import {formatCount} from '../format.ts';
 import {type Paint, createPainter} from '../terminal.ts';
 import {DOCTOR_CHECKS} from '../../membership/catalogue.ts';
@@ -119,13 +118,9 @@ export const addDoctor: RegisterCommand = (program, context) => {
 		)
 		.action(
 			context.wrapAction(async () => {
-				const {terminal} = context;
+				const {outColours, width} = context.terminal;
 				const {diagnosis} = await runChecks(context);
-				terminal.out(
-					context.json()
-						? toJsonText(diagnosis)
-						: formatDiagnosis(diagnosis, createPainter(terminal.outColours), terminal.width),
-				);
+				printResult(context, diagnosis, formatDiagnosis(diagnosis, createPainter(outColours), width));
 				return EXIT_CODES[diagnosis.result];
 			}),
 		);

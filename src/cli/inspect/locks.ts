@@ -14,7 +14,7 @@ const renderLocks = (locks: ClusterLocks['locks']): string[] => {
 			String(value ?? '-'),
 		),
 	);
-	return renderRows([HEADER, ...rows].map(row => row.map(text => ({text}))));
+	return renderRows([HEADER, ...rows]);
 };
 
 /** Returns one line for each reason why the list is incomplete. */

@@ -1,18 +1,16 @@
 /** `hfs_config heal --dry-run`: shows the daemon's pending repairs. */
 import * as z from 'zod';
-import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
-import {queryControl} from '../../cluster/api/control-client.ts';
+import {EXIT, type ExitCode} from '../../system/errors.ts';
 import {type PlanView} from '../../cluster/api/control.ts';
-import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {sanitizeText} from '../../membership/decode.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {type CommandContext} from '../context.ts';
+import {type CommandContext, parseResponse, runQuery} from '../context.ts';
 import {formatReasons} from './status-text.ts';
 import {fetchStatus} from './status.ts';
 import {createPainter, type Paint} from '../terminal.ts';
 import {wrap} from '../../system/util/text-table.ts';
 
 const MAX_TEXT = 2000;
-const MAX_PLAN_BYTES = 1024 * 1024;
 const text = z.string().transform(value => sanitizeText(value, MAX_TEXT));
 const planSchema: z.ZodType<PlanView> = z.object({
 	summary: text,
@@ -41,18 +39,13 @@ const formatPlan = (plan: PlanView, report: StatusReport, paint: Paint, width: n
 
 /** Prints the repairs that hekafsd would run now, and the open problems. */
 export const showPlan = async (context: CommandContext): Promise<ExitCode> => {
-	const socketPath = context.socketPath();
-	const response = await queryControl('/v1/plan', {socketPath, signal: context.signal});
-	const decoded = decodeJson(Buffer.from(response), planSchema, MAX_PLAN_BYTES);
-	if (!decoded.ok)
-		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
-			remedy: 'Use the hfs_config of the same version as hekafsd.',
-		});
+	const response = await runQuery(context, '/v1/plan');
+	const plan = parseResponse(response, planSchema);
 	const {out, outColours, width} = context.terminal;
 	if (context.json()) out(response);
 	else {
 		const {report} = await fetchStatus(context);
-		out(formatPlan(decoded.value, report, createPainter(outColours), width));
+		out(formatPlan(plan, report, createPainter(outColours), width));
 	}
 	return EXIT.ok;
 };

@@ -3,14 +3,14 @@ import {readFile} from 'node:fs/promises';
 import path from 'node:path';
 import * as z from 'zod';
 import {describeError, getErrorCode, EXIT, HekafsError} from '../../system/errors.ts';
-import {queryControl, runControl} from '../../cluster/api/control-client.ts';
+import {runControl, invalidResponseError} from '../../cluster/api/control-client.ts';
 import {sanitizeText, decodeJson} from '../../membership/decode.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
 import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../../membership/report.ts';
 import {nodeUuidSchema} from '../../membership/schema.ts';
 import {parseSeconds} from '../../daemon/settings/config-values.ts';
 import {readSettings} from '../../daemon/settings/config.ts';
-import {type RegisterCommand, type CommandContext, healthExitCode} from '../context.ts';
+import {type RegisterCommand, type CommandContext, healthExitCode, runQuery} from '../context.ts';
 import {formatStatus} from './status-text.ts';
 import {createPainter} from '../terminal.ts';
 import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
@@ -24,9 +24,7 @@ interface FetchedStatus {
 const parseStatus = (text: string): FetchedStatus => {
 	const parsed = parseReport(Buffer.from(text));
 	if (parsed.kind === 'report') return {report: parsed.report, text};
-	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid status report from hekafsd: ${parsed.problem}`, {
-		remedy: 'Use the hfs_config of the same version as hekafsd.',
-	});
+	throw invalidResponseError(`invalid status report from hekafsd: ${parsed.problem}`);
 };
 
 /**
@@ -34,8 +32,8 @@ const parseStatus = (text: string): FetchedStatus => {
  * @throws HekafsError HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT or HEKAFS_TIMEOUT if hekafsd cannot be reached; HEKAFS_PEER_INVALID for a
  *   malformed report.
  */
-export const fetchStatus = async ({socketPath, signal}: CommandContext): Promise<FetchedStatus> =>
-	parseStatus(await queryControl('/v1/status', {socketPath: socketPath(), signal}));
+export const fetchStatus = async (context: CommandContext): Promise<FetchedStatus> =>
+	parseStatus(await runQuery(context, '/v1/status'));
 
 /** Like `fetchStatus`, but first lets a closed gate stabilize, because a script may have just started hekafsd. */
 export const fetchStableStatus: typeof fetchStatus = async context => {
@@ -71,8 +69,8 @@ const contactsSchema = z.array(
 );
 
 /** Fetches the peers' versions and last contact times. Returns none if the control socket is unavailable. */
-const fetchContacts = async ({socketPath, signal}: CommandContext): Promise<readonly PeerContact[]> => {
-	const text = await queryControl('/v1/contacts', {socketPath: socketPath(), signal}).catch(() => '');
+const fetchContacts = async (context: CommandContext): Promise<readonly PeerContact[]> => {
+	const text = await runQuery(context, '/v1/contacts').catch(() => '');
 	const decoded = decodeJson(Buffer.from(text), contactsSchema, MAX_REPORT_BYTES);
 	return decoded.ok ? decoded.value : [];
 };

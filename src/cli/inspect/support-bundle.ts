@@ -5,12 +5,11 @@ import {hostname} from 'node:os';
 import {resolve} from 'node:path';
 import {gzipSync} from 'node:zlib';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import {type SupportBundle} from '../doctor/support-bundle.ts';
 import {buildTar} from '../../store/backup/tar.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {type RegisterCommand} from '../context.ts';
+import {type RegisterCommand, printResult} from '../context.ts';
 import {runChecks} from './doctor.ts';
 
 /** Formats a time as `20260102T030405Z`. */
@@ -73,17 +72,11 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				}));
 				const bytes = gzipSync(buildTar(entries, Math.floor(time.getTime() / 1000)));
 				await writeBundle(file, bytes);
-				const {entries: inside, leftOut} = bundle;
-				context.terminal.out(
-					context.json()
-						? toJsonText({
-								format: 1,
-								file,
-								bytes: bytes.length,
-								inside: inside.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)})),
-								leftOut,
-							})
-						: `${listing}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
+				const inside = bundle.entries.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)}));
+				printResult(
+					context,
+					{format: 1, file, bytes: bytes.length, inside, leftOut: bundle.leftOut},
+					`${listing}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
 				);
 				return EXIT.ok;
 			}),

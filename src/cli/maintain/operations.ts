@@ -1,55 +1,48 @@
 /** `hfs_config rescan`, `remount`, `reload` and `heal`: operations that run in the daemon. */
-import {type Command, Option} from 'commander';
+import {Option} from 'commander';
 import {EXIT, type ExitCode} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from '../context.ts';
+import {
+	type RegisterCommand,
+	type CommandContext,
+	healthExitCode,
+	runOperation,
+	printMessage,
+} from '../context.ts';
 import {findNode} from '../find-node.ts';
 import {createProgressDisplay} from '../terminal.ts';
 import {showPlan} from '../inspect/plan.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
 import {realClock, sleep} from '../../system/util/wait.ts';
 
-const registerHealthCommand = (
-	program: Command,
-	context: CommandContext,
-	name: 'rescan' | 'remount',
-	description: string,
-	example: string,
-): void => {
-	program
-		.command(name)
-		.description(description)
-		.addHelpText('after', `\nExample: ${example}\n  hfs_config ${name}`)
-		.action(
-			context.wrapAction(async () => {
-				const {health} = await runOperation(context, `/v1/${name}`, {});
-				return health === undefined ? EXIT.ok : healthExitCode(health);
-			}),
-		);
-};
+const createHealthCommand =
+	(name: 'rescan' | 'remount', description: string, example: string): RegisterCommand =>
+	(program, context) => {
+		program
+			.command(name)
+			.description(description)
+			.addHelpText('after', `\nExample: ${example}\n  hfs_config ${name}`)
+			.action(
+				context.wrapAction(async () =>
+					healthExitCode((await runOperation(context, `/v1/${name}`, {})).health),
+				),
+			);
+	};
 
 /** Registers `hfs_config rescan`. */
-export const registerRescan: RegisterCommand = (program, context) => {
-	registerHealthCommand(
-		program,
-		context,
-		'rescan',
-		'Make changes that bypassed hekafsd visible on all nodes at once',
-		'after writing through a manual GlusterFS mount',
-	);
-};
+export const registerRescan = createHealthCommand(
+	'rescan',
+	'Make changes that bypassed hekafsd visible on all nodes at once',
+	'after writing through a manual GlusterFS mount',
+);
 
 /** Registers `hfs_config remount`. */
-export const registerRemount: RegisterCommand = (program, context) => {
-	registerHealthCommand(
-		program,
-		context,
-		'remount',
-		'Create a new private GlusterFS mount and switch to it; open files stay open',
-		'replace a mount that misbehaves',
-	);
-};
+export const registerRemount = createHealthCommand(
+	'remount',
+	'Create a new private GlusterFS mount and switch to it; open files stay open',
+	'replace a mount that misbehaves',
+);
 
 /** Registers `hfs_config reload`. */
 export const registerReload: RegisterCommand = (program, context) => {
@@ -61,8 +54,7 @@ export const registerReload: RegisterCommand = (program, context) => {
 			context.wrapAction(async () => {
 				await runOperation(context, '/v1/reload', {});
 				const {version} = (await fetchStableStatus(context)).report;
-				const text = `Reloaded hekafsd ${version}.`;
-				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
+				printMessage(context, `Reloaded hekafsd ${version}.`);
 				return EXIT.ok;
 			}),
 		);
@@ -155,7 +147,7 @@ export const registerHeal: RegisterCommand = (program, context) => {
 					request,
 				);
 				if (shouldWait) return waitUntilHealed(context);
-				return health === undefined ? EXIT.ok : healthExitCode(health);
+				return healthExitCode(health);
 			}),
 		);
 };

@@ -5,7 +5,6 @@ import path from 'node:path';
 import {type Command} from 'commander';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {decodeJson} from '../../membership/decode.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
@@ -16,10 +15,17 @@ import {escapePath} from '../../store/journal/log.ts';
 import {parseItem, type QuarantineItem} from '../../repair/quarantine/quarantine-item.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
-import {runOperation, type RegisterCommand, type CommandContext} from '../context.ts';
+import {
+	runOperation,
+	type RegisterCommand,
+	type CommandContext,
+	printMessage,
+	printResult,
+} from '../context.ts';
 import {requireInHistory as requireKeptIn} from '../files/history.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {renderRows} from '../../system/util/text-table.ts';
+import {invalidResponseError} from '../../cluster/api/control-client.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
 const pieceSchema = z.object({piece: z.base64()});
@@ -27,25 +33,22 @@ const pieceSchema = z.object({piece: z.base64()});
 const decodeItem = (line: string): QuarantineItem => {
 	const item = parseItem(Buffer.from(line));
 	if (item !== undefined) return item;
-	throw new HekafsError('HEKAFS_PEER_INVALID', 'invalid response from hekafsd', {
-		remedy: 'Use the hfs_config of the same version as hekafsd.',
-	});
+	throw invalidResponseError();
 };
 
 /** Formats the table of quarantined versions, one row each. */
-export const formatQuarantine = (items: readonly QuarantineItem[]): string =>
-	items.length === 0
-		? 'The quarantine is empty.\n'
-		: renderRows([
-				['ID', 'PATH', 'TYPE', 'SIZE', 'LOST ON', 'KEPT FROM'].map(text => ({text})),
-				...items.map(({id, path: file, type, size, lost, kept}) =>
-					[id, file === '' ? '/' : file, type, String(size), lost.address, kept.address].map(text => ({
-						text,
-					})),
-				),
-			])
-				.map(row => `${row}\n`)
-				.join('');
+export const formatQuarantine = (items: readonly QuarantineItem[]): string => {
+	if (items.length === 0) return 'The quarantine is empty.\n';
+	const rows = items.map(item => [
+		item.id,
+		item.path || '/',
+		item.type,
+		String(item.size),
+		item.lost.address,
+		item.kept.address,
+	]);
+	return `${renderRows([['ID', 'PATH', 'TYPE', 'SIZE', 'LOST ON', 'KEPT FROM'], ...rows]).join('\n')}\n`;
+};
 
 /**
  * Formats the details of one quarantined version.
@@ -63,7 +66,7 @@ export const formatQuarantineItem = (item: QuarantineItem, members: readonly str
 		['kept version', versions.kept ?? 'unknown'],
 		['modified', item.modified],
 	];
-	return [...renderRows(rows.map(row => row.map(text => ({text})))), '', ...members, ''].join('\n');
+	return [...renderRows(rows), '', ...members, ''].join('\n');
 };
 
 /**
@@ -214,7 +217,7 @@ const registerList = (group: Command, context: CommandContext): void => {
 		.action(
 			context.wrapAction(async () => {
 				const items = await fetchItems(context);
-				context.terminal.out(context.json() ? toJsonText(items) : formatQuarantine(items));
+				printResult(context, items, formatQuarantine(items));
 				return EXIT.ok;
 			}),
 		);
@@ -230,9 +233,7 @@ const registerShow = (group: Command, context: CommandContext): void => {
 			context.wrapAction(async (id: string) => {
 				await withArchive(context, id, async (item, archive) => {
 					const members = await listArchive({file: archive, compression: 'gzip', signal: context.signal});
-					context.terminal.out(
-						context.json() ? toJsonText({...item, members}) : formatQuarantineItem(item, members),
-					);
+					printResult(context, {...item, members}, formatQuarantineItem(item, members));
 				});
 				return EXIT.ok;
 			}),
@@ -265,8 +266,7 @@ const registerRestore = (group: Command, context: CommandContext): void => {
 						context.signal,
 					),
 				);
-				const text = `Restored ${target}`;
-				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
+				printMessage(context, `Restored ${target}`);
 				return EXIT.ok;
 			}),
 		);

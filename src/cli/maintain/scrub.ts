@@ -1,13 +1,12 @@
 /** `hfs_config scrub`: compares the replicas of all config servers and repairs damaged ones. */
 import * as z from 'zod';
-import {EXIT, HekafsError} from '../../system/errors.ts';
-import {runControl} from '../../cluster/api/control-client.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
+import {EXIT} from '../../system/errors.ts';
+import {runControl, invalidResponseError} from '../../cluster/api/control-client.ts';
 import {type ControlRequest} from '../../cluster/api/control-endpoints.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {describeScrubResult, type ScrubResult, scrubResultSchema} from '../../membership/scrub-result.ts';
 import {OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
-import {type CommandContext, type RegisterCommand} from '../context.ts';
+import {type CommandContext, type RegisterCommand, printResult} from '../context.ts';
 import {findNode} from '../find-node.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {createProgressDisplay} from '../terminal.ts';
@@ -45,9 +44,7 @@ export const requestScrub = async (
 		progress.clear();
 	}
 	if (results[0] !== undefined) return results[0];
-	throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd sent no result of the scrub', {
-		remedy: 'Use the hfs_config of the same version as hekafsd.',
-	});
+	throw invalidResponseError('hekafsd sent no result of the scrub');
 };
 
 const formatResult = (result: ScrubResult): string => {
@@ -88,7 +85,7 @@ Example: check the replicas after a disk error
 				const result = await requestScrub(context, request, text =>
 					context.json() ? void differences.push(text) : out(`${text}\n`),
 				);
-				out(context.json() ? toJsonText({...result, differences}) : formatResult(result));
+				printResult(context, {...result, differences}, formatResult(result));
 				return result.unrepaired === 0 && result.oversized === undefined ? EXIT.ok : EXIT.degraded;
 			}),
 		);

@@ -1,8 +1,6 @@
 /** `hfs_config volfile`: prints the client volfile of the current mount. */
 import {EXIT} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
-import {queryControl} from '../../cluster/api/control-client.ts';
-import {type RegisterCommand} from '../context.ts';
+import {type RegisterCommand, printResult, runQuery} from '../context.ts';
 
 /** Registers `hfs_config volfile`. */
 export const registerVolfile: RegisterCommand = (program, context) => {
@@ -15,9 +13,8 @@ export const registerVolfile: RegisterCommand = (program, context) => {
 		)
 		.action(
 			context.wrapAction(async () => {
-				const socketPath = context.socketPath();
-				const volfile = await queryControl('/v1/volfile', {socketPath, signal: context.signal});
-				context.terminal.out(context.json() ? toJsonText({volfile}) : volfile);
+				const volfile = await runQuery(context, '/v1/volfile');
+				printResult(context, {volfile}, volfile);
 				return EXIT.ok;
 			}),
 		);

@@ -4,8 +4,6 @@ import {hostname} from 'node:os';
 import path from 'node:path';
 import {observeSettings} from '../doctor/observe-daemon.ts';
 import {EXIT, getErrorCode, HekafsError} from '../../system/errors.ts';
-import {queryControl} from '../../cluster/api/control-client.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {
 	chooseOperatingVersion,
 	withGlusterdStopped,
@@ -19,16 +17,20 @@ import {type StatusReport} from '../../membership/report.ts';
 import {nodeUuidSchema} from '../../membership/schema.ts';
 import {type DaemonConfig} from '../../daemon/settings/config.ts';
 import {pollUntil} from '../../system/util/wait.ts';
-import {type CommandContext, healthExitCode, type RegisterCommand, runOperation} from '../context.ts';
+import {
+	type CommandContext,
+	healthExitCode,
+	type RegisterCommand,
+	runOperation,
+	confirmByTyping,
+	parseResponse,
+	printMessage,
+	runQuery,
+} from '../context.ts';
 import {fetchStatus} from '../inspect/status.ts';
 
 /** hekafsd notices the request within 3 s, and then stops its mount and its brick. */
 const RESTART_SCHEDULE = {intervalMs: 250, timeoutMs: 90_000};
-
-const printResult = ({terminal, json}: CommandContext, lines: readonly string[]): void => {
-	const text = lines.join('\n');
-	terminal.out(json() ? toJsonText({text}) : `${text}\n`);
-};
 
 /** @throws HekafsError HEKAFS_NOT_ROOT; HEKAFS_REFUSED with `--backend local`. */
 const loadClusterConfig = async (context: CommandContext): Promise<DaemonConfig> => {
@@ -62,7 +64,7 @@ export const registerSetAddress: RegisterCommand = (program, context) => {
 				const {health} = await runOperation(context, '/v1/set-address', {
 					addresses: [...new Set(addresses.map(normalizeAddress))],
 				});
-				return healthExitCode(health ?? 'healthy');
+				return healthExitCode(health);
 			}),
 		);
 };
@@ -97,11 +99,11 @@ const requireDuplicate = (report: StatusReport | undefined): void => {
  * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the input differs.
  */
 export const confirmReset = async (
-	{terminal, signal}: Pick<CommandContext, 'terminal' | 'signal'>,
+	context: Pick<CommandContext, 'terminal' | 'signal'>,
 	{state, glusterdDir}: Pick<DaemonConfig, 'state' | 'glusterdDir'>,
 ): Promise<void> => {
 	const name = hostname();
-	terminal.err(
+	context.terminal.err(
 		[
 			`This removes ${name} from its cluster and from glusterd's pool. It archives:`,
 			`- the brick, the mirror and the key, in ${path.join(state, 'retired')}. On a sole server, that is the only brick.`,
@@ -109,15 +111,12 @@ export const confirmReset = async (
 			'',
 		].join('\n'),
 	);
-	const typed = await terminal.ask(`Type ${name} to continue: `, signal);
-	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', '--force requires confirmation, but stdin is not a terminal', {
-			remedy: 'Make sure that this machine is the clone, then run: hfs_config reset-identity --force --yes',
-		});
-	if (typed.trim() !== name)
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${name}', got '${typed.trim()}'`, {
-			remedy: 'Nothing was changed.',
-		});
+	await confirmByTyping(
+		context,
+		name,
+		'hfs_config reset-identity --force',
+		'Make sure that this machine is the clone',
+	);
 };
 
 /** @throws HekafsError HEKAFS_TIMEOUT */
@@ -163,7 +162,7 @@ export const registerResetIdentity: RegisterCommand = (program, context) => {
 					return directory;
 				});
 				if (report !== undefined) await waitForUuid(context, uuid);
-				printResult(context, [
+				const lines = [
 					`This machine is now node ${uuid}, and belongs to no cluster.`,
 					`Its brick, mirror and key ${report === undefined ? 'move to' : 'are in'} ${path.join(state, 'retired')}${report === undefined ? ' when hekafsd starts' : ''}, and glusterd's files are in ${saved}.`,
 					...(force === true
@@ -172,7 +171,8 @@ export const registerResetIdentity: RegisterCommand = (program, context) => {
 							]
 						: []),
 					'To add it, give it its own host name, run `gluster peer probe HOST` and `hfs_config token` on a member, then `hfs_config join TOKEN` here.',
-				]);
+				];
+				printMessage(context, lines.join('\n'));
 				return EXIT.ok;
 			}),
 		);
@@ -187,19 +187,18 @@ export const registerRepairGlusterd: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async () => {
 				const {glusterdDir} = await loadClusterConfig(context);
-				const {socketPath, signal} = context;
-				const pool = poolDescriptionSchema
-					.extend({uuid: nodeUuidSchema})
-					.parse(JSON.parse(await queryControl('/v1/pool', {socketPath: socketPath(), signal})));
+				const schema = poolDescriptionSchema.extend({uuid: nodeUuidSchema});
+				const pool = parseResponse(await runQuery(context, '/v1/pool'), schema);
 				const operatingVersion = await chooseOperatingVersion(glusterdDir, pool.operatingVersion);
 				const saved = await withGlusterdStopped(() =>
 					writeGlusterdState(glusterdDir, pool.uuid, {...pool, operatingVersion}),
 				);
 				const peers = pool.peers.map(({addresses}) => addresses[0]).toSorted();
-				printResult(context, [
+				const lines = [
 					`Restarted glusterd with the UUID ${pool.uuid} and ${peers.length === 0 ? 'no peers' : `the ${peers.length === 1 ? 'peer' : 'peers'} ${peers.join(', ')}`}.`,
 					`Its previous files are in ${saved}.`,
-				]);
+				];
+				printMessage(context, lines.join('\n'));
 				return EXIT.ok;
 			}),
 		);

@@ -1,12 +1,17 @@
 /** `hfs_config token`, `join`, `members`, `remove` and `rotate-key`: the commands that manage which nodes are trusted. */
 import {text as readText} from 'node:stream/consumers';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
-import {queryControl} from '../../cluster/api/control-client.ts';
 import {MAX_TOKEN_TTL_MS, type MemberRow} from '../../cluster/api/control.ts';
 import {parseToken} from '../../membership/join-token.ts';
 import {renderRows} from '../../system/util/text-table.ts';
-import {type RegisterCommand, type CommandContext, healthExitCode, runOperation} from '../context.ts';
+import {
+	type RegisterCommand,
+	type CommandContext,
+	healthExitCode,
+	runOperation,
+	printResult,
+	runQuery,
+} from '../context.ts';
 import {findNode} from '../find-node.ts';
 import {parseDuration} from '../files/past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
@@ -35,10 +40,10 @@ export const registerToken: RegisterCommand = (program, context) => {
 		)
 		.action(
 			context.wrapAction(async ({ttl}: {ttl: string}) => {
-				const {out, err, errIsTerminal} = context.terminal;
+				const {err, errIsTerminal} = context.terminal;
 				await runOperation(context, '/v1/token', {ttlMs: parseTtl(ttl)}, line => {
 					const issued = JSON.parse(line) as {token: string; expiresAt: string};
-					out(context.json() ? toJsonText(issued) : `${issued.token}\n`);
+					printResult(context, issued, `${issued.token}\n`);
 					if (errIsTerminal && !context.json())
 						err(`Valid until ${issued.expiresAt}. On each new node, run: hfs_config join TOKEN\n`);
 				});
@@ -70,22 +75,22 @@ export const registerJoin: RegisterCommand = (program, context) => {
 		);
 };
 
-const fetchMembers = async ({socketPath, signal}: CommandContext): Promise<readonly MemberRow[]> =>
-	JSON.parse(await queryControl('/v1/members', {socketPath: socketPath(), signal})) as readonly MemberRow[];
+const fetchMembers = async (context: CommandContext): Promise<readonly MemberRow[]> =>
+	JSON.parse(await runQuery(context, '/v1/members')) as readonly MemberRow[];
 
 /** Formats the table of `hfs_config members`. */
 const formatMembers = (members: readonly MemberRow[], paint: Paint): string =>
 	renderRows([
 		['NODE', 'ROLE', 'STATE', 'FINGERPRINT', 'UUID'].map(text => ({text, paint: t => paint('bold', t)})),
 		...members.map(({name, local, role, state, fingerprints, uuid}) => [
-			{text: local ? `${name} (local)` : name},
-			{text: role ?? '-'},
+			local ? `${name} (local)` : name,
+			role ?? '-',
 			{
 				text: state,
 				paint: (t: string) => paint(state === 'up' ? 'green' : state === 'down' ? 'red' : 'yellow', t),
 			},
-			{text: fingerprints.map(each => each.slice(0, SHOWN_DIGITS)).join(',') || '-'},
-			{text: uuid},
+			fingerprints.map(each => each.slice(0, SHOWN_DIGITS)).join(',') || '-',
+			uuid,
 		]),
 	])
 		.map(line => `${line}\n`)
@@ -99,9 +104,9 @@ export const registerMembers: RegisterCommand = (program, context) => {
 		.addHelpText('after', '\nExample: see which peers have not joined yet\n  hfs_config members')
 		.action(
 			context.wrapAction(async () => {
-				const {out, outColours} = context.terminal;
+				const {outColours} = context.terminal;
 				const members = await fetchMembers(context);
-				out(context.json() ? toJsonText({members}) : formatMembers(members, createPainter(outColours)));
+				printResult(context, {members}, formatMembers(members, createPainter(outColours)));
 				return EXIT.ok;
 			}),
 		);
@@ -129,7 +134,7 @@ export const registerRemove: RegisterCommand = (program, context) => {
 				const {health} = await runOperation(context, '/v1/remove', {
 					node: await findNode(name, {...report, members}),
 				});
-				return healthExitCode(health ?? 'healthy');
+				return healthExitCode(health);
 			}),
 		);
 };

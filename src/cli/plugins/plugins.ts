@@ -1,8 +1,7 @@
 /** `hfs_config plugins`: shows the validators and hooks of this node, and their results. */
 import {EXIT} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {type PluginsReport} from '../../membership/report.ts';
-import {type RegisterCommand} from '../context.ts';
+import {type RegisterCommand, printResult} from '../context.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {createPainter, type Paint} from '../terminal.ts';
 import {renderRows, type Cell} from '../../system/util/text-table.ts';
@@ -12,24 +11,27 @@ const heading = (paint: Paint, titles: readonly string[]): Cell[] =>
 
 type ReportedHook = PluginsReport['hooks'][number];
 
-const hookStateCell = ({state}: ReportedHook, paint: Paint): Cell =>
-	state === 'failing' || state === 'retrying'
-		? {text: state, paint: t => paint('red', t)}
-		: {text: state, paint: t => paint('green', t)};
+const stateCell = (state: ReportedHook['state'], paint: Paint): Cell => ({
+	text: state,
+	paint: text => paint(state === 'failing' || state === 'retrying' ? 'red' : 'green', text),
+});
 
 const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string[] => {
 	if (hooks.length === 0) return [];
-	const rows = hooks.map((hook): Cell[] => {
-		const {name, patterns, succeeded, failed, last} = hook;
+	const rows = hooks.map(({name, state, patterns, succeeded, failed, last}) => {
 		const [at, code, duration] =
 			last === null
 				? ['never', '', '']
 				: [last.at.slice(0, 19) + 'Z', String(last.exitCode ?? 'killed'), `${last.tookMs / 1000} s`];
 		return [
-			{text: name},
-			hookStateCell(hook, paint),
-			...[String(succeeded), String(failed), at, code, duration].map(each => ({text: each})),
-			{text: patterns.join(' ')},
+			name,
+			stateCell(state, paint),
+			String(succeeded),
+			String(failed),
+			at,
+			code,
+			duration,
+			patterns.join(' '),
 		];
 	});
 	const titles = ['HOOK', 'STATE', 'SUCCEEDED', 'FAILED', 'LAST', 'EXIT', 'TOOK', 'PATHS'];
@@ -50,13 +52,11 @@ const formatPlugins = (plugins: PluginsReport | null, paint: Paint): string => {
 			? []
 			: renderRows([
 					heading(paint, ['VALIDATOR', 'STATE', 'ACCEPTED', 'REFUSED', 'FAILED', 'PATHS']),
-					...validators.map(({name, patterns, failing, accepted, refused, failed}): Cell[] => [
-						{text: name},
-						failing
-							? {text: 'failing', paint: t => paint('red', t)}
-							: {text: 'ready', paint: t => paint('green', t)},
-						...[accepted, refused, failed].map(count => ({text: String(count)})),
-						{text: patterns.join(' ')},
+					...validators.map(({name, patterns, failing, accepted, refused, failed}) => [
+						name,
+						stateCell(failing ? 'failing' : 'ready', paint),
+						...[accepted, refused, failed].map(String),
+						patterns.join(' '),
 					]),
 				]),
 		hookRows(hooks, paint),
@@ -76,8 +76,8 @@ export const registerPlugins: RegisterCommand = (program, context) => {
 		.action(
 			context.wrapAction(async () => {
 				const {plugins} = (await fetchStatus(context)).report;
-				const {out, outColours} = context.terminal;
-				out(context.json() ? toJsonText(plugins) : formatPlugins(plugins, createPainter(outColours)));
+				const {outColours} = context.terminal;
+				printResult(context, plugins, formatPlugins(plugins, createPainter(outColours)));
 				const isHealthy =
 					plugins === null ||
 					(plugins.problems.length === 0 && plugins.hooks.every(({state}) => state !== 'failing'));

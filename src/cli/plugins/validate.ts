@@ -3,22 +3,26 @@ import {chmodSync, createReadStream, mkdirSync, writeFileSync} from 'node:fs';
 import {basename, resolve} from 'node:path';
 import * as z from 'zod';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {VALIDATE_MAX_BYTES} from '../../cluster/api/control.ts';
-import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {sanitizeText} from '../../membership/decode.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {fullPath, scanTree} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {getParentPath, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
-import {type CommandContext, type RegisterCommand, runOperation} from '../context.ts';
+import {
+	type CommandContext,
+	type RegisterCommand,
+	runOperation,
+	printResult,
+	parseResponse,
+} from '../context.ts';
 import {planApply, scanTarget} from '../files/apply-plan.ts';
 import {resolvePathArgument} from '../files/history.ts';
 import {listEnclosingDirectories, selectValidated, validateProposedTree} from '../files/validate-proposal.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {type Paint, createPainter} from '../terminal.ts';
 
-const MAX_REPLY_BYTES = 1024 * 1024;
 const MAX_TEXT_CHARS = 4096;
 
 const printable = z.string().transform(text => sanitizeText(text, MAX_TEXT_CHARS));
@@ -79,18 +83,6 @@ const defaultTarget = (file: string, mountpoint: string): string => {
 	return resolve(file).startsWith(`${mountpoint}/`) ? resolve(file) : basename(file);
 };
 
-const parseReply = (line: string): ValidateReply => {
-	const decoded = decodeJson(Buffer.from(line), replySchema, MAX_REPLY_BYTES);
-	if (decoded.ok) return decoded.value;
-	throw new HekafsError(
-		'HEKAFS_PEER_INVALID',
-		`hekafsd sent an invalid validation result: ${decoded.problem}`,
-		{
-			remedy: 'Use the hfs_config of the same version as hekafsd.',
-		},
-	);
-};
-
 /**
  * Runs this node's validators on a content without saving it.
  * @param path Selects the validators: absolute, or relative to the root of the filesystem.
@@ -108,7 +100,7 @@ const runValidators = async (
 		{path, content: content.toString('base64')},
 		text => (line = text),
 	);
-	return parseReply(line);
+	return parseResponse(line, replySchema);
 };
 
 /**
@@ -175,7 +167,7 @@ export const addValidate: RegisterCommand = (program, context) => {
 		.addHelpText('after', AFTER_HELP)
 		.action(
 			context.wrapAction(async (file: string, options: {as?: string}) => {
-				const {out, err, outColours} = context.terminal;
+				const {err, outColours} = context.terminal;
 				const {report} = await fetchStatus(context);
 				const {mountpoint, plugins} = report;
 				const path =
@@ -186,7 +178,7 @@ export const addValidate: RegisterCommand = (program, context) => {
 				const reply = await runValidators(context, path, content);
 				reply.validators.push(...(await runDirectoryValidators(context, report, path, content)));
 				const result = overallResult(reply);
-				out(context.json() ? toJsonText({result, ...reply}) : formatReply(reply, createPainter(outColours)));
+				printResult(context, {result, ...reply}, formatReply(reply, createPainter(outColours)));
 				if ((plugins?.problems.length ?? 0) > 0)
 					err('Warning: some plugins failed to load and were not run. See: hfs_config plugins\n');
 				return EXIT_BY_RESULT[result];

@@ -1,16 +1,15 @@
 /** `hfs_config init [--from DIR]`: populates an empty config filesystem. */
 import {chmodSync, mkdirSync, readdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {type InitialFile} from '../../heal/initial-tree.ts';
 import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {EXIT, HekafsError, getErrorCode, type ExitCode} from '../../system/errors.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
-import {type RegisterCommand, type CommandContext} from '../context.ts';
+import {type RegisterCommand, type CommandContext, fetchLines, printMessage} from '../context.ts';
 import {planApply, requireNoAcls, scanSource} from '../files/apply-plan.ts';
-import {commitProposal, requireWritable, fetchLines} from '../files/commit.ts';
+import {commitProposal, requireWritable} from '../files/commit.ts';
 import {requireAccepted} from '../files/validate-proposal.ts';
 import {formatCount} from '../format.ts';
 
@@ -31,7 +30,7 @@ const requireEmpty = (root: string): void => {
 };
 
 const init = async (context: CommandContext, from: string | undefined): Promise<ExitCode> => {
-	const {signal, terminal} = context;
+	const {signal} = context;
 	const given = from === undefined ? undefined : await scanSource(from, '', signal);
 	if (given?.entries.size === 1)
 		throw new HekafsError('HEKAFS_REFUSED', `${given.directory} is empty`, {
@@ -67,7 +66,7 @@ const init = async (context: CommandContext, from: string | undefined): Promise<
 	});
 	const topLevel = proposal.changes.filter(({path}) => !path.includes('/')).length;
 	const text = `initialized the config filesystem: ${formatCount(proposal.changes.length, 'entry', 'entries')}, ${topLevel} at the top level`;
-	terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
+	printMessage(context, text);
 	return EXIT.ok;
 };
 

@@ -6,7 +6,6 @@ import {extractSafely} from '../../store/backup/restore.ts';
 import {scanTree} from '../../store/backup/scan.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {
 	type KeepPlan,
 	type RecoveryPlan,
@@ -17,7 +16,14 @@ import {type FilesystemUsage, type RecoverCommand} from '../../repair/quorum-los
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import {formatAge} from '../../system/util/format-age.ts';
 import {renderRows} from '../../system/util/text-table.ts';
-import {type CommandContext, type RegisterCommand, runOperation} from '../context.ts';
+import {
+	type CommandContext,
+	type RegisterCommand,
+	runOperation,
+	confirmByTyping,
+	fetchLines,
+	printResult,
+} from '../context.ts';
 import {findNode} from '../find-node.ts';
 import {formatCount, formatSize} from '../format.ts';
 import {fetchStatus} from '../inspect/status.ts';
@@ -82,7 +88,7 @@ export const formatRecoveryPlan = (
 	const {missed = 0, absent = {count: 0, examples: []}} = chosen ?? {};
 	const examples = `${absent.examples.join(', ')}${absent.count > absent.examples.length ? ', …' : ''}`;
 	return [
-		...renderRows(rows.map(row => row.map(text => ({text})))),
+		...renderRows(rows),
 		...problems.map(problem => `Warning: ${problem}`),
 		'',
 		`This node becomes the only config server, with the files of ${chosen === null ? 'the archive' : `the ${nameSource(chosen)}`}.`,
@@ -124,31 +130,20 @@ export const formatRecoveryPlan = (
  * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
  */
 const confirmPlan = async (
-	{terminal, signal, json}: CommandContext,
+	context: CommandContext,
 	{dryRun, yes}: RecoverFlags,
 	{text, data, command}: {readonly text: string; readonly data: object; readonly command: string},
 ): Promise<boolean> => {
-	if (dryRun) terminal.out(json() ? toJsonText(data) : text);
+	const {terminal, json} = context;
+	if (dryRun) printResult(context, data, text);
 	else (json() ? terminal.err : terminal.out)(text);
-	if (dryRun ?? yes) return dryRun !== true;
-	const typed = await terminal.ask('Type recover to continue: ', signal);
-	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
-			remedy: `If you accept this plan, run: ${command} --yes`,
-		});
-	if (typed.trim() === 'recover') return true;
-	throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected 'recover', got '${typed.trim()}'`, {
-		remedy: 'Nothing was changed.',
-	});
+	if (!dryRun && !yes)
+		await confirmByTyping(context, 'recover', command, 'Make sure that you accept this plan');
+	return !dryRun;
 };
 
-const fetchPlan = async (context: CommandContext, command: Partial<RecoverCommand>): Promise<unknown> => {
-	let plan: unknown;
-	await runOperation(context, '/v1/recover', {...command, dryRun: true}, line => {
-		plan = JSON.parse(line);
-	});
-	return plan;
-};
+const fetchPlan = async (context: CommandContext, command: Partial<RecoverCommand>): Promise<unknown> =>
+	(await fetchLines(context, '/v1/recover', {...command, dryRun: true})).at(-1);
 
 const formatUsage = ({entries, isInitial}: FilesystemUsage): string =>
 	`${entries === null ? 'size unknown' : formatCount(entries, 'name')}${isInitial ? ', unused' : ''}`;

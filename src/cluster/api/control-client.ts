@@ -23,8 +23,11 @@ interface ControlMessageReader {
 	result(): ControlResult;
 }
 
-const invalidResponseError = (): HekafsError =>
-	new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd sent a response that hfs_config cannot parse', {
+/** Returns the error for a response of hekafsd that hfs_config cannot use. */
+export const invalidResponseError = (
+	message = 'hekafsd sent a response that hfs_config cannot parse',
+): HekafsError =>
+	new HekafsError('HEKAFS_PEER_INVALID', message, {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 
@@ -218,10 +221,7 @@ const responseError = (response: HttpResponse): HekafsError => {
 		value = undefined;
 	}
 	return (
-		parseErrorBody(value) ??
-		new HekafsError('HEKAFS_PEER_INVALID', `hekafsd responded with HTTP status ${response.status}`, {
-			remedy: 'Use the hfs_config of the same version as hekafsd.',
-		})
+		parseErrorBody(value) ?? invalidResponseError(`hekafsd responded with HTTP status ${response.status}`)
 	);
 };
 

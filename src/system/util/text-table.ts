@@ -23,7 +23,8 @@ export interface Cell {
 }
 
 /** Aligns rows into lines, with two spaces between columns and no trailing spaces. */
-export const renderRows = (rows: ReadonlyArray<readonly Cell[]>): string[] => {
+export const renderRows = (table: ReadonlyArray<ReadonlyArray<Cell | string>>): string[] => {
+	const rows = table.map(row => row.map((cell): Cell => (typeof cell === 'string' ? {text: cell} : cell)));
 	const widths: number[] = [];
 	for (const row of rows)
 		row.forEach((cell, i) => (widths[i] = Math.max(widths[i] ?? 0, textWidth(cell.text))));
