@@ -5,12 +5,11 @@ import {hostname} from 'node:os';
 import {resolve} from 'node:path';
 import {gzipSync} from 'node:zlib';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {toJsonText} from '../../cluster/api/responses.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import {type SupportBundle} from '../doctor/support-bundle.ts';
 import {buildTar} from '../../store/backup/tar.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {type RegisterCommand} from '../context.ts';
+import {type RegisterCommand, printResult} from '../context.ts';
 import {runChecks} from './doctor.ts';
 
 /** Formats a time as `20260102T030405Z`. */
@@ -62,22 +61,10 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				const file = fileArgument ?? resolve(`${directory}.tar.gz`);
 				// Fail before the slow checks. The exclusive create below closes the race.
 				if (existsSync(file)) throw fileExistsError(file);
-				const {json, observed} = await runChecks(context);
-				const report = observed.report.kind === 'seen' ? observed.report.value : null;
+				const result = await runChecks(context);
 				// Imported lazily, because other commands must start quickly.
 				const {collectBundle} = await import('../doctor/support-bundle.ts');
-				const {observeSettings} = await import('../doctor/observe-daemon.ts');
-				const {config} = await observeSettings(context.run().directory);
-				const bundle = await collectBundle(
-					{
-						config,
-						state: observed.state.kind === 'seen' ? observed.state.value : null,
-						generation: report?.gate.generation ?? 0,
-						socketPath: context.socketPath(),
-					},
-					json,
-					report,
-				);
+				const bundle = await collectBundle(result, context.socketPath());
 				const listing = formatContents(bundle);
 				const entries = [...bundle.entries, {name: 'CONTENTS.txt', text: listing}].map(({name, text}) => ({
 					name: `${directory}/${name}`,
@@ -85,17 +72,11 @@ export const addSupportBundle: RegisterCommand = (program, context) => {
 				}));
 				const bytes = gzipSync(buildTar(entries, Math.floor(time.getTime() / 1000)));
 				await writeBundle(file, bytes);
-				const {entries: inside, leftOut} = bundle;
-				context.terminal.out(
-					context.json()
-						? toJsonText({
-								format: 1,
-								file,
-								bytes: bytes.length,
-								inside: inside.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)})),
-								leftOut,
-							})
-						: `${listing}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
+				const inside = bundle.entries.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)}));
+				printResult(
+					context,
+					{format: 1, file, bytes: bytes.length, inside, leftOut: bundle.leftOut},
+					`${listing}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
 				);
 				return EXIT.ok;
 			}),
