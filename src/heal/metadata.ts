@@ -8,11 +8,10 @@ import {
 	bindBackingCalls,
 	confirmMissing,
 } from '../system/backing/backing.ts';
-import {type ChangeIntent, formatChange, parseChange} from '../membership/change.ts';
+import {type SetChange} from '../membership/change.ts';
+import {encodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
-	formatMarker,
-	formatSetRecord,
 	type Marker,
 	type MarkerRead,
 	parseMarker,
@@ -128,12 +127,12 @@ export const confirmMissingMetadata = async (
 
 /** Atomically replaces the set record. */
 export const writeRecord = async (store: MetadataStore, record: SetRecord): Promise<void> =>
-	store.writeAtomic(INTERNAL_METADATA.record, formatSetRecord(record), 0o600);
+	store.writeAtomic(INTERNAL_METADATA.record, encodeJson(record), 0o600);
 
 /** Atomically writes a server's marker, creating the directory if needed. */
 export const writeMarker = async (store: MetadataStore, marker: Marker): Promise<void> => {
 	await store.mkdir(INTERNAL_METADATA.markers, 0o700);
-	await store.writeAtomic(`${INTERNAL_METADATA.markers}/${marker.uuid}`, formatMarker(marker), 0o600);
+	await store.writeAtomic(`${INTERNAL_METADATA.markers}/${marker.uuid}`, encodeJson(marker), 0o600);
 };
 
 /** Removes a server's marker, if it exists. */
@@ -141,17 +140,9 @@ export const removeMarker = async (store: MetadataStore, uuid: NodeUuid): Promis
 	await store.remove(`${INTERNAL_METADATA.markers}/${uuid}`);
 };
 
-/** Reads the change intent: undefined if there is none, `invalid` if it cannot be parsed. */
-export const readChange = async (store: MetadataStore): Promise<ChangeIntent | 'invalid' | undefined> => {
-	const bytes = await store.readCached(INTERNAL_METADATA.change, MAX_BYTES);
-	if (bytes === null) return undefined;
-	const read = parseChange(bytes);
-	return read.kind === 'change' ? read.change : 'invalid';
-};
-
-/** Atomically writes the change intent. */
-export const writeChange = async (store: MetadataStore, change: ChangeIntent): Promise<void> =>
-	store.writeAtomic(INTERNAL_METADATA.change, formatChange(change), 0o600);
+/** Atomically writes the change intent, which only informs the admin. */
+export const writeChange = async (store: MetadataStore, change: SetChange): Promise<void> =>
+	store.writeAtomic(INTERNAL_METADATA.change, encodeJson(change), 0o600);
 
 /** Removes the change intent, if it exists. */
 export const removeChange = async (store: MetadataStore): Promise<void> => {

@@ -5,7 +5,7 @@
  */
 import {createHash, type KeyObject, sign, verify, X509Certificate} from 'node:crypto';
 import * as z from 'zod';
-import {addressSchema, counterSchema, nodeUuidSchema, timeSchema} from './schema.ts';
+import {addressSchema, counterSchema, nodeUuidSchema, timeSchema, type Parsed} from './schema.ts';
 import {type NodeUuid} from './ids.ts';
 
 /** SHA-256 of a certificate's DER encoding, as 64 lower-case hex digits. */
@@ -14,62 +14,7 @@ export type Fingerprint = string;
 /** Limit for a serialized keyring. A record takes under 1 KiB. */
 export const MAX_KEYRING_BYTES = 16 * 1024 * 1024;
 
-/** Admits a key for a node. The first record of a keyring is an addition that is signed by the key that it adds. */
-export interface KeyAddition {
-	readonly kind: 'add';
-	readonly node: NodeUuid;
-	/** The node's host name or address, for display only. */
-	readonly name: string;
-	/** Self-signed X.509 certificate, DER in base64. */
-	readonly certificate: string;
-}
-
-/** Revokes a key permanently. */
-export interface KeyRevocation {
-	readonly kind: 'revoke';
-	readonly key: Fingerprint;
-	/** The key's owner, as the signer believed. A signer that was misled about the owner revokes nothing. */
-	readonly node: NodeUuid;
-	readonly cause: 'removed' | 'detached' | 'replaced';
-	/** IDs of the records signed by `key` that stay valid. Any other record signed by it is void, whatever time it claims. */
-	readonly upholds: readonly string[];
-}
-
-/** Sets the address at which all nodes reach a member, in place of the addresses that glusterd lists. */
-interface AddressAssignment {
-	readonly kind: 'address';
-	readonly node: NodeUuid;
-	readonly address: string;
-	/** The assignment with the highest serial applies. Clocks are not trusted to order records. */
-	readonly serial: number;
-	/** How often the node had been removed. A later removal voids the assignment, since the node may return elsewhere. */
-	readonly removals: number;
-}
-
-type RecordContent = KeyAddition | KeyRevocation | AddressAssignment;
-
-export type KeyRecord = RecordContent & {
-	/** ISO 8601, by the signer's clock; for the audit log only. */
-	readonly at: string;
-	readonly signer: Fingerprint;
-	/** ECDSA with SHA-256, DER in base64. */
-	readonly signature: string;
-};
-
-/** The part of a node's key that signs records. */
-export interface RecordSigner {
-	readonly fingerprint: Fingerprint;
-	readonly privateKey: KeyObject;
-}
-
-export interface MemberKey extends KeyAddition {
-	readonly fingerprint: Fingerprint;
-	/** Undefined while the key is valid. */
-	readonly revocation: (KeyRecord & KeyRevocation) | undefined;
-}
-
 const hash = z.string().regex(/^[0-9a-f]{64}$/);
-const signatureFields = {at: timeSchema, signer: hash, signature: z.base64().max(256)};
 
 /** `z.array` collects an issue for every invalid element, which an unauthenticated sender could use to exhaust memory. This stops at the first. */
 const failFastArray = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
@@ -86,33 +31,71 @@ const failFastArray = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
 		return parsed;
 	});
 
-export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = failFastArray(
+const additionSchema = z.object({
+	kind: z.literal('add'),
+	node: nodeUuidSchema,
+	/** The node's host name or address, for display only. */
+	name: addressSchema,
+	/** Self-signed X.509 certificate, DER in base64. */
+	certificate: z.base64().max(4096),
+});
+/** Admits a key for a node. The first record of a keyring is an addition that is signed by the key that it adds. */
+export type KeyAddition = Parsed<typeof additionSchema>;
+
+const revocationSchema = z.object({
+	kind: z.literal('revoke'),
+	key: hash,
+	/** The key's owner, as the signer believed. A signer that was misled about the owner revokes nothing. */
+	node: nodeUuidSchema,
+	cause: z.enum(['removed', 'detached', 'replaced']),
+	/** IDs of the records signed by `key` that stay valid. Any other record signed by it is void, whatever time it claims. */
+	upholds: failFastArray(hash),
+});
+/** Revokes a key permanently. */
+export type KeyRevocation = Parsed<typeof revocationSchema>;
+
+const assignmentSchema = z.object({
+	kind: z.literal('address'),
+	node: nodeUuidSchema,
+	address: addressSchema,
+	/** The assignment with the highest serial applies. Clocks are not trusted to order records. */
+	serial: counterSchema,
+	/** How often the node had been removed. A later removal voids the assignment, since the node may return elsewhere. */
+	removals: counterSchema,
+});
+/** Sets the address at which all nodes reach a member, in place of the addresses that glusterd lists. */
+type AddressAssignment = Parsed<typeof assignmentSchema>;
+
+type RecordContent = KeyAddition | KeyRevocation | AddressAssignment;
+
+const signatureFields = {
+	/** By the signer's clock; for the audit log only. */
+	at: timeSchema,
+	signer: hash,
+	/** ECDSA with SHA-256, DER in base64. */
+	signature: z.base64().max(256),
+};
+
+export const keyRecordsSchema = failFastArray(
 	z.discriminatedUnion('kind', [
-		z.object({
-			kind: z.literal('add'),
-			node: nodeUuidSchema,
-			name: addressSchema,
-			certificate: z.base64().max(4096),
-			...signatureFields,
-		}),
-		z.object({
-			kind: z.literal('revoke'),
-			key: hash,
-			node: nodeUuidSchema,
-			cause: z.enum(['removed', 'detached', 'replaced']),
-			upholds: failFastArray(hash),
-			...signatureFields,
-		}),
-		z.object({
-			kind: z.literal('address'),
-			node: nodeUuidSchema,
-			address: addressSchema,
-			serial: counterSchema,
-			removals: counterSchema,
-			...signatureFields,
-		}),
+		additionSchema.extend(signatureFields),
+		revocationSchema.extend(signatureFields),
+		assignmentSchema.extend(signatureFields),
 	]),
 );
+export type KeyRecord = Parsed<typeof keyRecordsSchema>[number];
+
+/** The part of a node's key that signs records. */
+export interface RecordSigner {
+	readonly fingerprint: Fingerprint;
+	readonly privateKey: KeyObject;
+}
+
+export interface MemberKey extends KeyAddition {
+	readonly fingerprint: Fingerprint;
+	/** Undefined while the key is valid. */
+	readonly revocation: (KeyRecord & KeyRevocation) | undefined;
+}
 
 const sha256 = (data: string | Uint8Array): string => createHash('sha256').update(data).digest('hex');
 

@@ -1,39 +1,39 @@
 /** Format and parser of the markers and the set record, the files in the volume that define its server set. Pure. */
 import * as z from 'zod';
-import {decodeJson, encodeJson} from './decode.ts';
-import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
+import {decodeJson} from './decode.ts';
 import {
 	addressSchema,
 	epochSchema,
 	filesystemIdSchema,
 	formatSchema,
 	nodeUuidSchema,
-	toPlainServerSet,
 	portSchema,
 	serverSetSchema,
 	timeSchema,
+	type Parsed,
 } from './schema.ts';
-import {type ServerSet} from './server-set.ts';
 
-/** `.hekafs/markers/<uuid>` in the backing filesystem: marks a node as a config server. */
-export interface Marker {
-	readonly format: 1;
-	readonly filesystemId: FilesystemId;
-	readonly uuid: NodeUuid;
-	readonly address: string;
-	readonly port: number;
+const markerSchema = z.object({
+	format: formatSchema,
+	filesystemId: filesystemIdSchema,
+	uuid: nodeUuidSchema,
+	address: addressSchema,
+	port: portSchema,
 	/** The epoch in which this server joined. */
-	readonly since: Epoch;
-}
+	since: epochSchema,
+});
+/** `.hekafs/markers/<uuid>` in the backing filesystem: marks a node as a config server. */
+export type Marker = Parsed<typeof markerSchema>;
 
+const recordSchema = z.object({
+	format: formatSchema,
+	set: serverSetSchema,
+	changedBy: nodeUuidSchema,
+	/** Informational. */
+	changedAt: timeSchema,
+});
 /** `.hekafs/set` in the backing filesystem: the current server set. Replaced atomically by rename. */
-export interface SetRecord {
-	readonly format: 1;
-	readonly set: ServerSet;
-	readonly changedBy: NodeUuid;
-	/** ISO 8601; informational. */
-	readonly changedAt: string;
-}
+export type SetRecord = Parsed<typeof recordSchema>;
 
 /** A parsed marker file. `name` is the file name. */
 export type MarkerRead =
@@ -49,22 +49,6 @@ export type RecordRead =
 export const MAX_MARKER_BYTES = 4096;
 const MAX_RECORD_BYTES = 64 * 1024;
 
-const markerSchema: z.ZodType<Marker> = z.object({
-	format: formatSchema,
-	filesystemId: filesystemIdSchema,
-	uuid: nodeUuidSchema,
-	address: addressSchema,
-	port: portSchema,
-	since: epochSchema,
-});
-
-const recordSchema: z.ZodType<SetRecord> = z.object({
-	format: formatSchema,
-	set: serverSetSchema,
-	changedBy: nodeUuidSchema,
-	changedAt: timeSchema,
-});
-
 /**
  * Whether a name in `.hekafs/markers/` counts as a marker. A leading dot indicates a temporary file, either being
  * written or left by a crash.
@@ -79,29 +63,8 @@ export const parseMarker = (name: string, bytes: Uint8Array): MarkerRead => {
 		: {kind: 'invalid', name, problem: decoded.problem};
 };
 
-/** Parses the set record. `null` stands for a missing file and yields `absent`. */
-export const parseSetRecord = (bytes: Uint8Array | null): RecordRead => {
-	if (bytes === null) return {kind: 'absent'};
+/** Parses the set record. */
+export const parseSetRecord = (bytes: Uint8Array): RecordRead => {
 	const decoded = decodeJson(bytes, recordSchema, MAX_RECORD_BYTES);
 	return decoded.ok ? {kind: 'record', record: decoded.value} : {kind: 'invalid', problem: decoded.problem};
 };
-
-/** Serializes a marker file. */
-export const formatMarker = (marker: Marker): string =>
-	encodeJson({
-		format: marker.format,
-		filesystemId: marker.filesystemId,
-		uuid: marker.uuid,
-		address: marker.address,
-		port: marker.port,
-		since: marker.since,
-	});
-
-/** Serializes `.hekafs/set`. */
-export const formatSetRecord = (record: SetRecord): string =>
-	encodeJson({
-		format: record.format,
-		set: toPlainServerSet(record.set),
-		changedBy: record.changedBy,
-		changedAt: record.changedAt,
-	});

@@ -1,61 +1,68 @@
 /** Format and parser of a node's persistent state, `state.json` in its state directory. Pure. */
 import * as z from 'zod';
 import {VERSION} from '../system/version.ts';
-import {toPlainChange, setChangeSchema} from './change.ts';
+import {setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';
-import {type Epoch, type FilesystemId, type NodeUuid, type SetId} from './ids.ts';
+import {type NodeUuid} from './ids.ts';
 import {
 	counterSchema,
 	epochSchema,
 	filesystemIdSchema,
 	nodeUuidSchema,
 	pathSchema,
-	toPlainServerSet,
 	portSchema,
 	serverSetSchema,
 	setIdSchema,
 	timeSchema,
 	UNKNOWN_FORMAT,
+	type Parsed,
 } from './schema.ts';
-import {hasServer, type ServerSet} from './server-set.ts';
+import {hasServer} from './server-set.ts';
 import {type PendingChange} from './vote.ts';
 
-interface NodeBrick {
-	readonly directory: string;
-	readonly port: number;
-	/** The server set for which the directory was created when the node joined. The brick may export a later set by now. */
-	readonly setId: SetId;
-}
+const votesSchema = z.object({
+	promised: counterSchema,
+	accepted: z.object({ballot: counterSchema, word: z.enum(['go', 'abort'])}).nullable(),
+});
 
-export interface NodeState {
-	readonly format: 2;
-	readonly filesystemId: FilesystemId;
-	/** The last server set that this node verified; during a bootstrap, the set being created. */
-	readonly set: ServerSet;
-	/** The highest attempt to change `set` that is known to be aborted. */
-	readonly closed: number;
-	/**
-	 * An unfinished change of `set` that this node has recorded. The brick exports the new set's name, but peers are not
-	 * yet sent that set as the current one.
-	 */
-	readonly pending: PendingChange | null;
-	/** This node's brick; null on a client. */
-	readonly brick: NodeBrick | null;
-	/**
-	 * True from the first step of a bootstrap until the markers agree. A restart must then complete or undo the
-	 * bootstrap.
-	 */
-	readonly founding: boolean;
-	/** Where this node's brick was archived when the node was retired. */
-	readonly retired: {readonly epoch: Epoch; readonly at: string; readonly directory: string} | null;
-	/** Set during a brick rebuild: the server set without this node. The node rejoins once that set is in use. */
-	readonly rejoinsAfter?: SetId | undefined;
-	/**
-	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.updateState`; absent if the
-	 * state has not changed since version 0.2.0.
-	 */
-	readonly node?: NodeUuid | undefined;
-}
+const pendingSchema: z.ZodType<PendingChange> = votesSchema.extend({
+	change: setChangeSchema,
+	earlier: z.record(z.string(), votesSchema).optional(),
+});
+
+const brickSchema = z.object({
+	directory: pathSchema,
+	port: portSchema,
+	/** The server set for which the directory was created when the node joined. The brick may export a later set by now. */
+	setId: setIdSchema,
+});
+
+const stateSchema = z
+	.object({
+		format: z.literal(2, {error: UNKNOWN_FORMAT}),
+		filesystemId: filesystemIdSchema,
+		/** The last server set that this node verified; during a bootstrap, the set being created. */
+		set: serverSetSchema,
+		/** The highest attempt to change `set` that is known to be aborted. */
+		closed: counterSchema.default(0),
+		/**
+		 * An unfinished change of `set` that this node has recorded. The brick exports the new set's name, but peers are
+		 * not yet sent that set as the current one.
+		 */
+		pending: pendingSchema.nullable().default(null),
+		/** This node's brick; null on a client. */
+		brick: brickSchema.nullable(),
+		/** True from the first step of a bootstrap until the markers agree. A restart must then complete or undo it. */
+		founding: z.boolean().default(false),
+		/** Where this node's brick was archived when the node was retired. */
+		retired: z.object({epoch: epochSchema, at: timeSchema, directory: pathSchema}).nullable().default(null),
+		/** Set during a brick rebuild: the server set without this node. The node rejoins once that set is in use. */
+		rejoinsAfter: setIdSchema.optional(),
+		/** The node that wrote the file, and so owns the brick. Added by `ControllerState.updateState`. */
+		node: nodeUuidSchema.optional(),
+	})
+	.refine(s => s.set.filesystemId === s.filesystemId, 'the server set belongs to another filesystem');
+export type NodeState = Parsed<typeof stateSchema>;
 
 /**
  * Whether this node is in the server set but has no record of a brick. This happens when a reinstalled machine reuses
@@ -75,31 +82,6 @@ export const shouldRejoin = (state: NodeState | undefined, self: NodeUuid): bool
 
 export const MAX_STATE_BYTES = 64 * 1024;
 
-const votesSchema = z.object({
-	promised: counterSchema,
-	accepted: z.object({ballot: counterSchema, word: z.enum(['go', 'abort'])}).nullable(),
-});
-
-const pendingSchema: z.ZodType<PendingChange> = votesSchema.extend({
-	change: setChangeSchema,
-	earlier: z.record(z.string(), votesSchema).optional(),
-});
-
-const stateSchema: z.ZodType<NodeState> = z
-	.object({
-		format: z.literal(2, {error: UNKNOWN_FORMAT}),
-		filesystemId: filesystemIdSchema,
-		set: serverSetSchema,
-		closed: counterSchema.default(0),
-		pending: pendingSchema.nullable().default(null),
-		brick: z.object({directory: pathSchema, port: portSchema, setId: setIdSchema}).nullable(),
-		founding: z.boolean().default(false),
-		retired: z.object({epoch: epochSchema, at: timeSchema, directory: pathSchema}).nullable().default(null),
-		rejoinsAfter: setIdSchema.optional(),
-		node: nodeUuidSchema.optional(),
-	})
-	.refine(s => s.set.filesystemId === s.filesystemId, 'the server set belongs to another filesystem');
-
 /** Parses `state.json`. `null` stands for a missing file and yields `absent`. */
 export const parseNodeState = (bytes: Uint8Array | null): NodeStateRead => {
 	if (bytes === null) return {kind: 'absent'};
@@ -108,33 +90,4 @@ export const parseNodeState = (bytes: Uint8Array | null): NodeStateRead => {
 };
 
 /** Serializes `state.json`, and adds the version of HekaFS, which releases up to 0.4.0 do not record. */
-export const formatNodeState = ({
-	format,
-	filesystemId,
-	set,
-	closed,
-	pending,
-	brick,
-	founding,
-	retired,
-	rejoinsAfter,
-	node,
-}: NodeState): string =>
-	encodeJson({
-		format,
-		version: VERSION,
-		filesystemId,
-		set: toPlainServerSet(set),
-		closed,
-		pending: pending && {
-			change: toPlainChange(pending.change),
-			promised: pending.promised,
-			accepted: pending.accepted && {ballot: pending.accepted.ballot, word: pending.accepted.word},
-			earlier: pending.earlier,
-		},
-		brick: brick && {directory: brick.directory, port: brick.port, setId: brick.setId},
-		founding,
-		retired: retired && {epoch: retired.epoch, at: retired.at, directory: retired.directory},
-		rejoinsAfter,
-		node,
-	});
+export const formatNodeState = (state: NodeState): string => encodeJson({version: VERSION, ...state});

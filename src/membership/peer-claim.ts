@@ -1,9 +1,9 @@
 /** What a peer states about itself in its public status report. Pure. */
 import * as z from 'zod';
-import {sanitizeText, decodeJson} from './decode.ts';
+import {decodeJson} from './decode.ts';
 import {type FilesystemId, type NodeUuid} from './ids.ts';
 import {MAX_REPORT_BYTES} from './report.ts';
-import {filesystemIdSchema, nodeUuidSchema} from './schema.ts';
+import {filesystemIdSchema, nodeUuidSchema, displayTextSchema} from './schema.ts';
 
 /** Not authenticated. Only `hfs_config doctor` uses it, to select its advice. */
 export interface PeerClaim {
@@ -15,7 +15,7 @@ export interface PeerClaim {
 /** The fields that the status reports of all versions have. */
 const claimSchema = z.object({
 	node: z.object({uuid: nodeUuidSchema}),
-	version: z.string().transform(text => sanitizeText(text, 32)),
+	version: displayTextSchema(32),
 	filesystemId: filesystemIdSchema.nullable(),
 });
 

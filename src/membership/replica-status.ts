@@ -4,66 +4,51 @@
  * @see ADR-0100
  */
 import * as z from 'zod';
-import {type NodeUuid, type SetId} from './ids.ts';
-import {counterSchema, MAX_SERVERS, nodeUuidSchema, setIdSchema} from './schema.ts';
+import {type NodeUuid} from './ids.ts';
+import {counterSchema, MAX_SERVERS, nodeUuidSchema, setIdSchema, type Parsed} from './schema.ts';
 
 /** The values of `--write-quorum`: which of the connected bricks count towards the quorum for writes. */
 export const WRITE_QUORUMS = ['healed', 'connected'] as const;
 export type WriteQuorum = (typeof WRITE_QUORUMS)[number];
 
-/**
- * States that these servers were a quorum, had the same content, and were connected to no other server. Of two records
- * of one server set, the later has the higher term.
- */
-export interface SyncRecord {
-	readonly term: number;
-	readonly servers: readonly NodeUuid[];
-}
-
-/** Precedes all records. */
-export const NO_SYNC_RECORD: SyncRecord = {term: 0, servers: []};
-
-export interface ReplicaRequest {
-	readonly setId: SetId;
-	/** The servers that the sender's self-heal daemon is about to omit. The receiver marks its index before it replies. */
-	readonly omitted?: readonly NodeUuid[] | undefined;
-	/** At most `GFIDS_MAX` files to look for on the receiver's brick. */
-	readonly gfids?: readonly string[] | undefined;
-}
-
-export interface ReplicaStatus {
-	/** The servers to which this server is connected; none while its mount does not respond. */
-	readonly up: readonly NodeUuid[];
-	/** Those of `up` that lack a change of this brick; null until the brick has been checked for these servers. */
-	readonly blamed: readonly NodeUuid[] | null;
-	readonly record: SyncRecord;
-	/** Whether this server runs a self-heal daemon that omits a server, or is about to. */
-	readonly isHealingPartially: boolean;
-	/** Those of the request's `gfids` that the brick lacks. */
-	readonly missing?: readonly string[] | undefined;
-}
-
 /** Keeps a request below the size limit for peers. */
 export const GFIDS_MAX = 1000;
 
 const serversSchema = z.array(nodeUuidSchema).max(MAX_SERVERS).readonly();
-const gfidsSchema = z
-	.array(z.string().regex(/^[0-9a-f-]{36}$/))
-	.max(GFIDS_MAX)
-	.readonly();
+const gfidSchema = z.string().regex(/^[0-9a-f-]{36}$/);
+const gfidsSchema = z.array(gfidSchema).max(GFIDS_MAX).readonly();
+
 export const syncRecordSchema = z.object({term: counterSchema, servers: serversSchema});
-export const replicaRequestSchema: z.ZodType<ReplicaRequest> = z.object({
+/**
+ * States that these servers were a quorum, had the same content, and were connected to no other server. Of two records
+ * of one server set, the later has the higher term.
+ */
+export type SyncRecord = Parsed<typeof syncRecordSchema>;
+
+/** Precedes all records. */
+export const NO_SYNC_RECORD: SyncRecord = {term: 0, servers: []};
+
+export const replicaRequestSchema = z.object({
 	setId: setIdSchema,
+	/** The servers that the sender's self-heal daemon is about to omit. The receiver marks its index before it replies. */
 	omitted: serversSchema.optional(),
+	/** Files to look for on the receiver's brick. */
 	gfids: gfidsSchema.optional(),
 });
-export const replicaStatusSchema: z.ZodType<ReplicaStatus> = z.object({
+export type ReplicaRequest = Parsed<typeof replicaRequestSchema>;
+
+export const replicaStatusSchema = z.object({
+	/** The servers to which this server is connected; none while its mount does not respond. */
 	up: serversSchema,
+	/** Those of `up` that lack a change of this brick; null until the brick has been checked for these servers. */
 	blamed: serversSchema.nullable(),
 	record: syncRecordSchema,
+	/** Whether this server runs a self-heal daemon that omits a server, or is about to. */
 	isHealingPartially: z.boolean(),
+	/** Those of the request's `gfids` that the brick lacks. */
 	missing: gfidsSchema.optional(),
 });
+export type ReplicaStatus = Parsed<typeof replicaStatusSchema>;
 
 /** Whether a list without duplicates has exactly these servers. */
 export const isSameServers = (list: readonly NodeUuid[], servers: ReadonlySet<NodeUuid>): boolean =>

@@ -1,6 +1,7 @@
 /** Schemas shared by the on-disk and wire formats. They check types and sizes strictly and ignore unknown keys. */
 import * as z from 'zod';
 import {isAddress} from './address.ts';
+import {sanitizeText} from './decode.ts';
 import {type Epoch, type FilesystemId, isUuid, type NodeUuid, parseEpoch, type SetId} from './ids.ts';
 import {makeServerSet, type Server, type ServerSet} from './server-set.ts';
 
@@ -8,6 +9,10 @@ import {makeServerSet, type Server, type ServerSet} from './server-set.ts';
 export const MAX_SERVERS = 16;
 /** Longest absolute path that a state file may name. */
 const MAX_PATH_LENGTH = 4096;
+
+type DeepReadonly<T> = T extends string | number ? T : {readonly [Key in keyof T]: DeepReadonly<T[Key]>};
+/** The type of the values that a schema accepts. */
+export type Parsed<Schema> = DeepReadonly<z.output<Schema>>;
 
 const uuid = z.string().refine(isUuid, 'not a UUID in lower case');
 
@@ -28,6 +33,9 @@ export const timeSchema = z.iso.datetime();
 /** The error text for an unsupported format number. */
 export const UNKNOWN_FORMAT = 'unknown format: it was written by another version of HekaFS';
 export const formatSchema = z.literal(1, {error: UNKNOWN_FORMAT});
+/** Display text from another node. It is truncated, and its control characters do not reach a terminal. */
+export const displayTextSchema = (maxLength: number) =>
+	z.string().transform(text => sanitizeText(text, maxLength));
 /** Absolute, without NUL and newline. */
 export const pathSchema = z
 	.string()
@@ -59,11 +67,3 @@ export const serverSetSchema: z.ZodType<ServerSet> = z
 	.transform(({filesystemId, epoch, attempt, servers}) =>
 		makeServerSet(filesystemId, epoch, servers, attempt),
 	);
-
-/** Returns a server set as a plain object, with its keys in on-disk order. */
-export const toPlainServerSet = (set: ServerSet): object => ({
-	filesystemId: set.filesystemId,
-	epoch: set.epoch,
-	...(set.attempt === 0 ? {} : {attempt: set.attempt}),
-	servers: set.servers.map(({uuid: id, address, port}) => ({uuid: id, address, port})),
-});

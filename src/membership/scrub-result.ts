@@ -1,43 +1,36 @@
 /** The result of a scrub (ADR-0088), as it appears in status reports. It names no files, because reports are public. */
 import * as z from 'zod';
-import {type FilesystemId, type NodeUuid} from './ids.ts';
-import {counterSchema, filesystemIdSchema, MAX_SERVERS, nodeUuidSchema, timeSchema} from './schema.ts';
+import {
+	counterSchema,
+	filesystemIdSchema,
+	MAX_SERVERS,
+	nodeUuidSchema,
+	timeSchema,
+	type Parsed,
+} from './schema.ts';
 
-export interface ScrubResult {
-	readonly filesystemId: FilesystemId;
-	/** Orders the results of a filesystem. The servers issue it before the bricks are read. */
-	readonly sequence: number;
-	/** ISO 8601, by the clock of the node that ran the scrub. */
-	readonly finishedAt: string;
-	readonly tookMs: number;
-	/** Files and directories on the largest brick, including the internal metadata. 0 with a single server. */
-	readonly entries: number;
-	/** Entries that could not be compared, because they were being written or healed. */
-	readonly skipped: number;
-	readonly repaired: number;
-	/** Entries whose replicas are known to differ. No node is healthy unless this is 0. */
-	readonly unrepaired: number;
-	/** The unrepaired entries for which the admin has to choose a version. */
-	readonly undecided: number;
-	/** The servers that hold a losing replica of an unrepaired entry. */
-	readonly damaged: readonly NodeUuid[];
-	/** Entries whose extended attributes exceed their budget. Absent if there are none. */
-	readonly oversized?: number | undefined;
-}
-
-export const scrubResultSchema: z.ZodType<ScrubResult> = z.object({
+export const scrubResultSchema = z.object({
 	filesystemId: filesystemIdSchema,
+	/** Orders the results of a filesystem. The servers issue it before the bricks are read. */
 	sequence: counterSchema,
+	/** By the clock of the node that ran the scrub. */
 	finishedAt: timeSchema,
 	tookMs: counterSchema,
+	/** Files and directories on the largest brick, including the internal metadata. 0 with a single server. */
 	entries: counterSchema,
+	/** Entries that could not be compared, because they were being written or healed. */
 	skipped: counterSchema,
 	repaired: counterSchema,
+	/** Entries whose replicas are known to differ. No node is healthy unless this is 0. */
 	unrepaired: counterSchema,
+	/** The unrepaired entries for which the admin has to choose a version. */
 	undecided: counterSchema,
-	damaged: z.array(nodeUuidSchema).max(MAX_SERVERS),
+	/** The servers that hold a losing replica of an unrepaired entry. */
+	damaged: z.array(nodeUuidSchema).max(MAX_SERVERS).readonly(),
+	/** Entries whose extended attributes exceed their budget. Absent if there are none. */
 	oversized: counterSchema.optional(),
 });
+export type ScrubResult = Parsed<typeof scrubResultSchema>;
 
 /** Summarizes a result: `52 entries compared, 2 repaired`. */
 export const describeScrubResult = ({

@@ -1,10 +1,10 @@
 /** An in-memory Store, backed by simulated bricks or a plain tree, for the file calls of src/heal/. */
 import {HekafsError} from '../../src/system/errors.ts';
 import {type MetadataStore} from '../../src/heal/metadata.ts';
-import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Entry} from './memory-bricks.ts';
 import {makeSetRecord} from './sets.ts';
+import {encodeJson} from '../../src/membership/decode.ts';
 
 /** The filesystem that backs a store. */
 export interface Tree {
@@ -149,10 +149,10 @@ export const runImmediately: EffectRunner = async (_what, effect) => effect();
 export const buildSetTree = (set: ServerSet): MemoryTree => {
 	const tree = new MemoryTree();
 	tree.write('.hekafs', {kind: 'dir'});
-	tree.write('.hekafs/set', {kind: 'file', data: formatSetRecord(makeSetRecord(set))});
+	tree.write('.hekafs/set', {kind: 'file', data: encodeJson(makeSetRecord(set))});
 	tree.write('.hekafs/markers', {kind: 'dir'});
 	for (const server of set.servers) {
-		const data = formatMarker({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
+		const data = encodeJson({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
 		tree.write(`.hekafs/markers/${server.uuid}`, {kind: 'file', data});
 	}
 	return tree;

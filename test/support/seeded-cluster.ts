@@ -1,11 +1,11 @@
 /** Creates the on-disk state of a bootstrapped cluster, so that tests can skip bootstrap and joins. */
 import {type Epoch} from '../../src/membership/ids.ts';
-import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {formatNodeState} from '../../src/membership/node-state.ts';
 import {type ServerSet, computeSetId} from '../../src/membership/server-set.ts';
 import {BrickDisk} from './memory-bricks.ts';
 import {makeMarker, makeSetRecord} from './sets.ts';
 import {type SimulatedMachine} from './simulated-machine.ts';
+import {encodeJson} from '../../src/membership/decode.ts';
 
 /** Writes identical, healed bricks for the servers of a set, and state files for all nodes. */
 export const seedCluster = (machines: readonly SimulatedMachine[], set: ServerSet): void => {
@@ -25,13 +25,13 @@ export const seedCluster = (machines: readonly SimulatedMachine[], set: ServerSe
 		if (!serves) continue;
 		const disk = new BrickDisk();
 		disk.put('.hekafs', {kind: 'dir'});
-		disk.put('.hekafs/set', {kind: 'file', data: formatSetRecord(makeSetRecord(set))});
+		disk.put('.hekafs/set', {kind: 'file', data: encodeJson(makeSetRecord(set))});
 		disk.put('.hekafs/markers', {kind: 'dir'});
 		for (const {number, uuid} of machines) {
 			if (set.servers.some(server => server.uuid === uuid))
 				disk.put(`.hekafs/markers/${uuid}`, {
 					kind: 'file',
-					data: formatMarker(makeMarker(number, {since: set.epoch, filesystemId: set.filesystemId})),
+					data: encodeJson(makeMarker(number, {since: set.epoch, filesystemId: set.filesystemId})),
 				});
 		}
 		machine.directories.set(directory, disk);

@@ -3,7 +3,6 @@ import {type ChangeStep} from '../../src/heal/reconfigure/plan.ts';
 import {INTERNAL_METADATA} from '../../src/heal/metadata.ts';
 import {toRecoveredState} from '../../src/heal/switch-mount.ts';
 import {recoveryEpoch} from '../../src/membership/ids.ts';
-import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {formatNodeState} from '../../src/membership/node-state.ts';
 import {hasServer, makeServerSet} from '../../src/membership/server-set.ts';
 import {InvariantViolation} from './cluster-checks.ts';
@@ -13,6 +12,7 @@ import {NOW, serverOf} from './sets.ts';
 import {type PlantedBug} from './planted-bugs.ts';
 import {type ClusterOptions} from './simulated-cluster.ts';
 import {type SimulatedRequest, SimulatedRun} from './simulated-run.ts';
+import {encodeJson} from '../../src/membership/decode.ts';
 
 /** The initial cluster, and the requests and faults that follow. */
 export interface Schedule extends ClusterOptions {
@@ -82,8 +82,8 @@ export class ScheduleRun extends SimulatedRun {
 		for (const [path, entry] of machine.directories.get(brick!.directory)!.entries)
 			if (!path.startsWith(`${INTERNAL_METADATA.markers}/`) && path !== INTERNAL_METADATA.change)
 				disk.put(path, entry);
-		const record = formatSetRecord({format: 1, set, changedBy: server.uuid, changedAt: NOW});
-		const marker = formatMarker({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
+		const record = encodeJson({format: 1, set, changedBy: server.uuid, changedAt: NOW});
+		const marker = encodeJson({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
 		disk.put(INTERNAL_METADATA.record, {kind: 'file', data: record});
 		disk.put(`${INTERNAL_METADATA.markers}/${server.uuid}`, {kind: 'file', data: marker});
 		const directory = `/bricks/recovered-${set.epoch}`;

@@ -2,10 +2,11 @@
 import * as z from 'zod';
 import {HekafsError, describeErrorInline} from '../../system/errors.ts';
 import {escapePath} from '../../store/journal/log.ts';
-import {sanitizeText, decodeJson} from '../../membership/decode.ts';
+import {decodeJson} from '../../membership/decode.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type LocalLock} from '../../overlay/locks/list-locks.ts';
 import {toJsonText} from './responses.ts';
+import {displayTextSchema} from '../../membership/schema.ts';
 
 const MAX_PATH_CHARS = 1024;
 const MAX_NAME_CHARS = 255;
@@ -16,28 +17,26 @@ const MAX_LOCKS_BYTES = 60 * 1024;
 const MAX_LOCKS = 400;
 
 /** Paths and command names are chosen by users, and end up on root's terminal. */
-const printableString = (maxChars: number) => z.string().transform(text => sanitizeText(text, maxChars));
-
 const lockSchema = z.object({
-	path: printableString(MAX_PATH_CHARS).nullable(),
+	path: displayTextSchema(MAX_PATH_CHARS).nullable(),
 	kind: z.enum(['flock', 'posix']),
 	mode: z.enum(['shared', 'exclusive']),
 	state: z.enum(['held', 'lost', 'waiting']),
 	pid: z.int().nullable(),
-	command: printableString(MAX_NAME_CHARS).nullable(),
+	command: displayTextSchema(MAX_NAME_CHARS).nullable(),
 	uid: z.int().nullable(),
-	user: printableString(MAX_NAME_CHARS).nullable(),
+	user: displayTextSchema(MAX_NAME_CHARS).nullable(),
 });
 export const nodeLocksSchema = z.object({
-	hostname: printableString(MAX_NAME_CHARS),
+	hostname: displayTextSchema(MAX_NAME_CHARS),
 	locks: z.array(lockSchema),
 	omitted: z.int().nonnegative(),
 });
-const nodeSchema = z.object({node: printableString(MAX_NAME_CHARS), nodeUuid: z.string()});
+const nodeSchema = z.object({node: displayTextSchema(MAX_NAME_CHARS), nodeUuid: z.string()});
 const clusterLocksSchema = z.object({
 	locks: z.array(z.object({...nodeSchema.shape, ...lockSchema.shape})),
 	truncated: z.array(nodeSchema.extend({omitted: z.int()})),
-	unreachable: z.array(nodeSchema.extend({error: printableString(MAX_ERROR_CHARS)})),
+	unreachable: z.array(nodeSchema.extend({error: displayTextSchema(MAX_ERROR_CHARS)})),
 	membersKnown: z.boolean(),
 });
 export const locksRequestSchema = z.object({path: z.string().default('')});

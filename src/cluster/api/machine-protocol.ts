@@ -1,12 +1,11 @@
 /** The peer requests with which a node finds out which machine the cluster reaches at its address. */
 import * as z from 'zod';
-import {sanitizeText} from '../../membership/decode.ts';
 import {MAX_REASON_LENGTH} from '../../membership/reason.ts';
-import {addressSchema, nodeUuidSchema} from '../../membership/schema.ts';
+import {addressSchema, nodeUuidSchema, displayTextSchema} from '../../membership/schema.ts';
 
 const MAX_NODES = 1024;
 
-const text = z.string().transform(value => sanitizeText(value, MAX_REASON_LENGTH / 4));
+const text = displayTextSchema(MAX_REASON_LENGTH / 4);
 
 /** A machine's claim to be a node. The claim reaches the machine that holds the node's key at the tested address. */
 const claimSchema = z.object({

@@ -2,13 +2,7 @@
 import {connect, isIP} from 'node:net';
 import {HekafsError, summarizeError} from '../../system/errors.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {
-	type Firewall,
-	type PortResult,
-	type PortCheck,
-	type ReachResponse,
-	type ReachRequest,
-} from '../../membership/reach.ts';
+import {type Firewall, type PortResult, type PortCheck, type ReachResponse} from '../../membership/reach.ts';
 import {type Member} from '../../membership/report.ts';
 import {findMtu} from '../../discovery/measure-link.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
@@ -165,7 +159,7 @@ interface KnownMembers {
  * other hosts.
  */
 const handleReachRequest = async (
-	{from, ports}: ReachRequest,
+	{from, ports}: {readonly from: NodeUuid; readonly ports: readonly number[]},
 	known: KnownMembers,
 ): Promise<ReachResponse> => {
 	const addresses = known.listAddresses(from);

@@ -1,45 +1,35 @@
 /** `machine.json`: the IP address at which the other nodes last reached this machine. A clone inherits the file, but not the address. */
-import {readFileSync} from 'node:fs';
 import {isIPv4} from 'node:net';
 import {networkInterfaces} from 'node:os';
 import path from 'node:path';
 import * as z from 'zod';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
-import {addressSchema, formatSchema} from '../../membership/schema.ts';
+import {addressSchema, formatSchema, type Parsed} from '../../membership/schema.ts';
 import {replaceFileAsync} from '../../system/util/replace-file.ts';
-
-export interface MachineRecord {
-	/** The local IP address at which a member reached this node. */
-	readonly address: string;
-	/** All local IP addresses at that time. They distinguish a new address from that of an unrelated interface. */
-	readonly interfaces: readonly string[];
-	/** The host name at that time. */
-	readonly hostname: string;
-}
+import {readFileOrEmpty} from '../../system/posix/process-status.ts';
 
 export const MACHINE_FILE = 'machine.json';
 const MAX_BYTES = 1024 * 1024;
 
 const recordSchema = z.object({
 	format: formatSchema,
+	/** The local IP address at which a member reached this node. */
 	address: addressSchema,
+	/** All local IP addresses at that time. They distinguish a new address from that of an unrelated interface. */
 	interfaces: z.array(addressSchema),
+	/** The host name at that time. */
 	hostname: z.string(),
 });
+export type MachineRecord = Omit<Parsed<typeof recordSchema>, 'format'>;
 
 /**
  * Loads the record from a state directory.
  * @returns Undefined if the file is missing or damaged. The next confirmed location then writes it again.
  */
 export const readMachineRecord = (state: string): MachineRecord | undefined => {
-	try {
-		const decoded = decodeJson(readFileSync(path.join(state, MACHINE_FILE)), recordSchema, MAX_BYTES);
-		if (!decoded.ok) return undefined;
-		const {address, interfaces, hostname} = decoded.value;
-		return {address, interfaces, hostname};
-	} catch {
-		return undefined;
-	}
+	const bytes = Buffer.from(readFileOrEmpty(path.join(state, MACHINE_FILE)));
+	const decoded = decodeJson(bytes, recordSchema, MAX_BYTES);
+	return decoded.ok ? decoded.value : undefined;
 };
 
 /**

@@ -3,7 +3,7 @@
  * the final steps. The step lists are in plan-serve.ts and plan-retire.ts; execute.ts runs them. Pure.
  */
 import {type HekafsErrorCode} from '../../system/errors.ts';
-import {type ChangeIntent, type SetChange} from '../../membership/change.ts';
+import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Marker, type SetRecord} from '../../membership/marker.ts';
 import {type NodeState} from '../../membership/node-state.ts';
@@ -29,7 +29,7 @@ export type ChangeStep =
 	 * that leaves.
 	 */
 	| {readonly kind: 'requireHealthy'; readonly except: NodeUuid | undefined}
-	| {readonly kind: 'writeChange'; readonly change: ChangeIntent}
+	| {readonly kind: 'writeChange'; readonly change: SetChange}
 	| {readonly kind: 'removeChange'}
 	/** From here on, writers wait instead of being refused. */
 	| {readonly kind: 'closeGate'}

@@ -35,7 +35,6 @@ import {
 } from '../local-brick.ts';
 import {
 	INTERNAL_METADATA,
-	readChange,
 	readStoredSet,
 	removeChange,
 	removeMarker,
@@ -167,9 +166,6 @@ const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 		});
 	if (heals.pending > 0 && step.except === undefined)
 		throw new HekafsError('HEKAFS_BUSY', describePendingHeals(heals.pending), {remedy: PENDING_HEALS_REMEDY});
-	// A leftover intent belongs to a finished attempt. Otherwise its servers would refuse to take part in this one.
-	if ((await readChange(requireCurrentStore(context))) !== undefined)
-		await removeChange(requireCurrentStore(context));
 };
 
 const HEAL_POLL_MS = 1000;

@@ -1,37 +1,30 @@
 /** Synchronizes the keyring with another node in one request: each side sends its records and merges the other's. */
 import * as z from 'zod';
 import {decodeJson} from '../decode.ts';
-import {type Fingerprint, type KeyRecord, keyRecordsSchema, MAX_KEYRING_BYTES} from '../keyring.ts';
-import {type ClusterClaim} from '../peer-answer.ts';
+import {type Fingerprint, keyRecordsSchema, MAX_KEYRING_BYTES} from '../keyring.ts';
 import {type Credentials} from './key-store.ts';
 import {type TlsConnection} from './tls-client.ts';
+import {type Parsed} from '../schema.ts';
 
 export const KEYRING_PATH = '/v1/peer/keyring';
 
 /** The limit for a message from a node whose key is not listed: a chain of some 250 keys. */
 export const MAX_CHAIN_BYTES = 256 * 1024;
 
-export interface SyncRequest {
-	readonly records: readonly KeyRecord[];
-	/** `chain` asks only for the records that prove the server's key. */
-	readonly want: 'all' | 'chain';
-}
-
-export const syncRequestSchema: z.ZodType<SyncRequest> = z.object({
+export const syncRequestSchema = z.object({
 	records: keyRecordsSchema,
+	/** `chain` asks only for the records that prove the server's key. */
 	want: z.enum(['all', 'chain']),
 });
+export type SyncRequest = Parsed<typeof syncRequestSchema>;
 
-export interface SyncReply {
+export const syncReplySchema = z.object({
 	/** Empty if the server does not know the client's key. */
-	readonly records: readonly KeyRecord[];
-	readonly has: ClusterClaim;
-}
-
-export const syncReplySchema: z.ZodType<SyncReply> = z.object({
 	records: keyRecordsSchema,
+	/** See `ClusterClaim`. */
 	has: z.enum(['nothing', 'filesystem', 'keyring']),
 });
+export type SyncReply = Parsed<typeof syncReplySchema>;
 
 /**
  * Handles a sync request: merges the client's records and returns those that the client may see.
