@@ -1,15 +1,12 @@
 /** The steps of the server set changes that the crash cases interrupt, from the planners that hekafsd uses. */
 import {planRetire} from '../../src/heal/reconfigure/plan-retire.ts';
 import {planBootstrap, planJoin} from '../../src/heal/reconfigure/plan-serve.ts';
-import {type PlanResult} from '../../src/heal/reconfigure/plan.ts';
+import {type ChangePlan} from '../../src/heal/reconfigure/plan.ts';
 import {makeObservation} from '../../test/support/observations.ts';
 import {FS, setOf, uuidOf} from '../../test/support/sets.ts';
 import {type Plans} from './cases.ts';
 
-const listSteps = (result: PlanResult): readonly string[] => {
-	if (result.kind !== 'plan') throw new Error(`the planner refuses: ${JSON.stringify(result)}`);
-	return result.steps.map(({kind}) => kind);
-};
+const listSteps = ({steps}: ChangePlan): readonly string[] => steps.map(({kind}) => kind);
 
 export const PLANS: Plans = {
 	found: listSteps(planBootstrap(makeObservation(1, null), {newFilesystemId: FS, bootstrap: true})),

@@ -45,7 +45,6 @@ export const makeObservation = (n: number, set: ServerSet | null): ClusterObserv
 		answers: new Map(others.map(m => [uuidOf(m), makePeerResponse(m, set)])),
 		verdict: set === null ? undefined : {kind: 'agreed', generation: generationOf(1), set},
 		up: new Set(set?.servers.map(s => s.uuid)),
-		heals: {pending: 0, splitBrain: 0},
 	};
 };
 

@@ -3,12 +3,7 @@ import {startServing} from '../../src/heal/local-brick.ts';
 import {INTERNAL_METADATA} from '../../src/heal/metadata.ts';
 import {executePlan} from '../../src/heal/reconfigure/execute.ts';
 import {planJoin} from '../../src/heal/reconfigure/plan-serve.ts';
-import {
-	type ChangePlan,
-	type ChangeStep,
-	type ClusterObservation,
-	type PlanResult,
-} from '../../src/heal/reconfigure/plan.ts';
+import {type ChangePlan, type ChangeStep, type ClusterObservation} from '../../src/heal/reconfigure/plan.ts';
 import {formatNodeState} from '../../src/membership/node-state.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type ReplicaClient} from './memory-bricks.ts';
@@ -43,14 +38,13 @@ const wrapWrites = (
 /** Runs a request as the coordinator does, but edits the plan before executing it. */
 const executeEdited = async (
 	{node, loop, changes}: SimulatedDaemon,
-	planner: (observation: ClusterObservation) => PlanResult,
+	planner: (observation: ClusterObservation) => ChangePlan,
 	edit: (plan: ChangePlan) => ChangePlan,
 ): Promise<string> => {
 	const ignore = (): void => undefined;
 	await changes.stabilize(ignore);
 	return node.runExclusive(15_000, async () => {
 		const plan = planner(await changes.observe());
-		if (plan.kind === 'refused') throw new Error(plan.message);
 		await executePlan(
 			{node, controller: loop, discover: async () => changes.observe()},
 			edit(plan),

@@ -24,7 +24,8 @@ import {executePlan} from './execute.ts';
 import {inspectBricks, type InspectOptions} from './inspect-bricks.ts';
 import {planRetire, type RetireGoal} from './plan-retire.ts';
 import {planServe} from './plan-serve.ts';
-import {type ClusterObservation, createNodeFormatter, type ChangePlan, type PlanResult} from './plan.ts';
+import {type ClusterObservation, createNodeFormatter, type ChangePlan} from './plan.ts';
+import {listConnected} from '../probe.ts';
 
 export interface StabilityInput {
 	readonly gate: GateState;
@@ -64,7 +65,7 @@ export interface CoordinatorOptions {
 
 export type ChangeProgress = (text: string, done?: number, total?: number, step?: string) => void;
 
-type Planner = (observation: ClusterObservation) => PlanResult | Promise<PlanResult>;
+type Planner = (observation: ClusterObservation) => ChangePlan | Promise<ChangePlan>;
 
 /** The client that requests a server set change, such as `hfs_config`. */
 interface Requester {
@@ -156,10 +157,10 @@ export class ChangeCoordinator {
 			);
 			await this.stabilize(requester.progress);
 		};
-		const planner = (observation: ClusterObservation): PlanResult => {
+		const planner = (observation: ClusterObservation): ChangePlan => {
 			const plan = planServe(observation, {newFilesystemId, bootstrap});
 			// The planner's own refusals have better remedies, and a bootstrap has no sources.
-			if (plan.kind === 'plan' && plan.from !== undefined && scrubFailure !== undefined) throw scrubFailure;
+			if (plan.from !== undefined && scrubFailure !== undefined) throw scrubFailure;
 			return plan;
 		};
 		return this.#change(requester, planner, prepareSources).finally(async () => node.ports.seed?.discard());
@@ -191,18 +192,17 @@ export class ChangeCoordinator {
 	async #retire(request: RetireGoal & Requester, rejoins: boolean): Promise<ChangePlan> {
 		const {node} = this.#options;
 		const planner: Planner = async observation => {
-			const plan = planRetire(observation, request);
-			if (request.subject !== node.self || node.state === undefined) return plan;
-			const rejoinsAfter = rejoins && plan.kind === 'plan' ? computeSetId(plan.to) : undefined;
-			// Persist the intent before the first step, since hekafsd may die at any step. A plain retirement writes
-			// nothing, because the disk may be dead.
-			if (plan.kind === 'plan') {
-				if (rejoinsAfter !== node.state.rejoinsAfter)
-					await node.updateState(state => state && {...state, rejoinsAfter});
-			} else if (!rejoins && shouldRejoin(node.state, node.self)) {
+			if (request.subject !== node.self) return planRetire(observation, request);
+			if (!rejoins && shouldRejoin(node.state, node.self)) {
 				await node.updateState(state => state && {...state, rejoinsAfter: undefined});
 				request.progress('cancelled the pending rejoin of this node');
 			}
+			const plan = planRetire(observation, request);
+			// Persist the intent before the first step, since hekafsd may die at any step. A plain retirement writes
+			// nothing, because the disk may be dead.
+			const rejoinsAfter = rejoins ? computeSetId(plan.to) : undefined;
+			if (rejoinsAfter !== node.state?.rejoinsAfter)
+				await node.updateState(state => state && {...state, rejoinsAfter});
 			return plan;
 		};
 		return this.#change(request, planner, async () => this.#inspectBricks(request));
@@ -237,12 +237,10 @@ export class ChangeCoordinator {
 			throw new HekafsError('HEKAFS_REFUSED', 'the server set change was cancelled before it began', {
 				cause: signal.reason,
 			});
-		const result = await planner(observed);
-		if (result.kind === 'refused')
-			throw new HekafsError(result.code, result.message, {remedy: result.remedy});
-		for (const warning of result.warnings) progress(`note: ${warning}`);
-		await executePlan(this.#options, result, createNodeFormatter(observed, result), progress);
-		return result;
+		const plan = await planner(observed);
+		for (const warning of plan.warnings) progress(`note: ${warning}`);
+		await executePlan(this.#options, plan, createNodeFormatter(observed, plan), progress);
+		return plan;
 	}
 
 	/** Polls all nodes and gathers the input for a planner. */
@@ -254,7 +252,6 @@ export class ChangeCoordinator {
 			address: await resolveOwnAddress(peers),
 			port: node.ports.bricks.port,
 		};
-		const {probe} = node;
 		return {
 			now: new Date().toISOString(),
 			self,
@@ -263,9 +260,7 @@ export class ChangeCoordinator {
 			answers: peers.answers,
 			unidentified: peers.unidentified,
 			verdict: toPlannerVerdict(node, controller),
-			up: probe?.kind === 'seen' ? probe.view.up : probe?.kind === 'failed' ? probe.reachable : new Set(),
-			// Heals are counted later, under the lock, where writes in progress are waited for.
-			heals: null,
+			up: listConnected(node.probe) ?? new Set(),
 		};
 	}
 

@@ -9,18 +9,16 @@ import {type Member} from '../../membership/report.ts';
 import {MAX_SERVERS} from '../../membership/schema.ts';
 import {hasServer, makeServerSet, type ServerSet} from '../../membership/server-set.ts';
 import {
-	getVerifiedSet,
+	requireVerifiedSet,
 	areAllReachable,
-	refuseIfServerDown,
+	requireServersUp,
 	type ClusterObservation,
 	listRespondingPeers,
 	nextAttempt,
 	describeNode,
-	refuseIfUnhealed,
-	refuseIfTwoFilesystems,
-	type PlanResult,
-	type PlanRefusal,
-	refuse,
+	requireOneFilesystem,
+	type ChangePlan,
+	refusal,
 	warnAboutSize,
 	planAfterDecision,
 } from './plan.ts';
@@ -33,19 +31,17 @@ interface BootstrapRequest {
 }
 
 /** Plans a join if this node belongs to a filesystem, otherwise a bootstrap. */
-export const planServe = (observation: ClusterObservation, request: BootstrapRequest): PlanResult =>
+export const planServe = (observation: ClusterObservation, request: BootstrapRequest): ChangePlan =>
 	observation.verdict?.kind === 'agreed' || (observation.state !== undefined && !observation.state.founding)
 		? planJoin(observation)
 		: planBootstrap(observation, request);
 
 /**
- * Plans a join. Refuses unless the server set is verified, all servers are up and know this node, and no heals are pending.
+ * Plans a join. Refuses unless the server set is verified, all servers are up and one of them knows this node.
  */
-export const planJoin = (observation: ClusterObservation): PlanResult => {
-	const from = getVerifiedSet(observation);
-	if ('kind' in from) return from;
-	const refusal = checkJoin(observation, from);
-	if (refusal !== undefined) return refusal;
+export const planJoin = (observation: ClusterObservation): ChangePlan => {
+	const from = requireVerifiedSet(observation);
+	checkJoin(observation, from);
 	const {self, now} = observation;
 	const to = makeServerSet(
 		from.filesystemId,
@@ -65,7 +61,6 @@ export const planJoin = (observation: ClusterObservation): PlanResult => {
 	const members = listRespondingPeers(observation);
 	const servers = from.servers.map(s => s.uuid);
 	return {
-		kind: 'plan',
 		from,
 		to,
 		change,
@@ -98,74 +93,68 @@ export const planJoin = (observation: ClusterObservation): PlanResult => {
 	};
 };
 
-const checkJoin = (observation: ClusterObservation, from: ServerSet): PlanRefusal | undefined => {
+const checkJoin = (observation: ClusterObservation, from: ServerSet): void => {
 	if (hasServer(from, observation.self.uuid))
-		return refuse(
+		throw refusal(
 			'this node is already a config server',
 			'Run `hfs_config status` to list the config servers.',
 		);
 	if (from.servers.length >= MAX_SERVERS)
-		return refuse(
+		throw refusal(
 			`there are already ${from.servers.length} config servers, which is the maximum`,
 			'Retire one first; three are recommended.',
 		);
 	if (observation.members === null)
-		return refuse(
+		throw refusal(
 			'cannot list the members of the cluster, so they cannot be notified of the change',
 			'Start glusterd on this node, and check that `gluster peer status` works.',
 		);
 	if (observation.state?.brick != null)
-		return refuse(
+		throw refusal(
 			`this node's previous brick ${observation.state.brick.directory} has not been archived yet`,
 			'hekafsd archives it within seconds. Then try again.',
 			'HEKAFS_BUSY',
 		);
-	return (
-		refuseIfTwoFilesystems(observation, from) ??
-		refuseIfServerDown(observation, from.servers) ??
-		refuseIfUnknownToServers(observation, from) ??
-		refuseIfUnhealed(observation, {pendingAllowed: false})
-	);
+	requireOneFilesystem(observation, from);
+	requireServersUp(observation, from.servers);
+	requireKnownToServers(observation, from);
 };
 
 /** A server must list this node as a member, or the other nodes would not find it. */
-const refuseIfUnknownToServers = (
-	observation: ClusterObservation,
-	from: ServerSet,
-): PlanRefusal | undefined => {
+const requireKnownToServers = (observation: ClusterObservation, from: ServerSet): void => {
 	const known = from.servers.some(server => {
 		const answer = observation.answers.get(server.uuid);
 		return answer?.kind === 'report' && answer.report.members.some(m => m.uuid === observation.self.uuid);
 	});
-	return known
-		? undefined
-		: refuse(
-				`none of the config servers (${formatServers(from)}) knows this node ${observation.self.uuid} as a member`,
-				`Run on one of them: gluster peer probe ${observation.self.address}`,
-				// The servers learn of a new member a few seconds after `gluster peer probe`.
-				'HEKAFS_BUSY',
-			);
+	if (!known)
+		throw refusal(
+			`none of the config servers (${formatServers(from)}) knows this node ${observation.self.uuid} as a member`,
+			`Run on one of them: gluster peer probe ${observation.self.address}`,
+			// The servers learn of a new member a few seconds after `gluster peer probe`.
+			'HEKAFS_BUSY',
+		);
 };
 
 const NO_PEERS_WARNING =
 	'This node has no peers, so it bootstraps its own filesystem. It can still join another cluster with `hfs_config join`, as long as nothing has been written to this filesystem.';
 
 /**
- * Plans a bootstrap. Refuses if a filesystem exists or may exist. An interrupted bootstrap restarts with the same ID.
+ * Plans a bootstrap on a node without a filesystem. Refuses if a peer has one or may have one. An interrupted bootstrap
+ * restarts with the same ID.
  */
 export const planBootstrap = (
 	observation: ClusterObservation,
 	{newFilesystemId, bootstrap}: BootstrapRequest,
-): PlanResult => {
-	const refusal =
-		refuseIfFilesystemExists(observation) ??
-		(bootstrap ? undefined : (refuseIfNotJoined(observation) ?? refuseIfMembersUnreachable(observation)));
-	if (refusal !== undefined) return refusal;
+): ChangePlan => {
+	requireNoFilesystem(observation);
+	if (!bootstrap) {
+		requireNoOtherCluster(observation);
+		requireMembersReachable(observation);
+	}
 	const {self, now} = observation;
 	const filesystemId = observation.state?.filesystemId ?? newFilesystemId;
 	const to = makeServerSet(filesystemId, FIRST_EPOCH, [self]);
 	return {
-		kind: 'plan',
 		from: undefined,
 		to,
 		change: undefined,
@@ -182,32 +171,23 @@ export const planBootstrap = (
 	};
 };
 
-const refuseIfFilesystemExists = (observation: ClusterObservation): PlanRefusal | undefined => {
-	const {state, self} = observation;
-	if (observation.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
-		return state !== undefined && hasServer(state.set, self.uuid)
-			? refuse('this node is already a config server', 'Run `hfs_config status` to list the config servers.')
-			: refuse(
-					`this node already belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'}`,
-					'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
-				);
+const requireNoFilesystem = (observation: ClusterObservation): void => {
 	for (const [uuid, answer] of observation.answers) {
 		const id = answer.kind === 'report' ? answer.report.filesystemId : null;
-		if (id !== null && id !== state?.filesystemId)
-			return refuse(
+		if (id !== null && id !== observation.state?.filesystemId)
+			throw refusal(
 				`a config filesystem already exists: node ${describeNode(observation, uuid)} belongs to ${id}`,
 				'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
 				'HEKAFS_BUSY',
 			);
 	}
-	return undefined;
 };
 
 /** The peer's claim is not authenticated, so `--bootstrap` overrides it. */
-const refuseIfNotJoined = (observation: ClusterObservation): PlanRefusal | undefined => {
+const requireNoOtherCluster = (observation: ClusterObservation): void => {
 	const [uuid] = [...observation.answers].find(([, answer]) => claimsCluster(answer)) ?? [];
-	if (uuid === undefined) return undefined;
-	return refuse(
+	if (uuid === undefined) return;
+	throw refusal(
 		`${describeNode(observation, uuid)} belongs to a cluster that this node has not joined`,
 		'Run `hfs_config token` there and `hfs_config join TOKEN` here, then `hfs_config serve` again. For a separate filesystem: hfs_config serve --bootstrap',
 		'HEKAFS_NOT_JOINED',
@@ -215,11 +195,11 @@ const refuseIfNotJoined = (observation: ClusterObservation): PlanRefusal | undef
 };
 
 /** An unreachable node may have a filesystem, in which case this bootstrap would create a second one. */
-const refuseIfMembersUnreachable = (observation: ClusterObservation): PlanRefusal | undefined => {
+const requireMembersReachable = (observation: ClusterObservation): void => {
 	const remedy =
 		'Or, if you are sure that no config filesystem exists yet, run: hfs_config serve --bootstrap';
 	if (observation.members === null)
-		return refuse(
+		throw refusal(
 			'cannot list the members of the cluster, and one of them may have a config filesystem',
 			`Start glusterd on this node, and check that \`gluster peer status\` works. ${remedy}`,
 		);
@@ -233,8 +213,8 @@ const refuseIfMembersUnreachable = (observation: ClusterObservation): PlanRefusa
 			.map(({uuid}) => describeNode(observation, uuid)),
 		...(observation.unidentified ?? []),
 	];
-	if (unreachable.length === 0) return undefined;
-	return refuse(
+	if (unreachable.length === 0) return;
+	throw refusal(
 		`no reachable member has a config filesystem, but some members are unreachable: ${unreachable.join(', ')}`,
 		`Start hekafsd on them. ${remedy}`,
 	);

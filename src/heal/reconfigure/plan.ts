@@ -1,20 +1,16 @@
 /**
  * What the planners of a server set change share: the step types, their input and result, common preconditions, and
- * the final steps. The step lists are in plan-serve.ts and plan-retire.ts; execute.ts runs them. Pure.
+ * the final steps. The step lists are in plan-serve.ts and plan-retire.ts; execute.ts runs them. Pure: a planner
+ * refuses by throwing a HekafsError.
  */
-import {type HekafsErrorCode} from '../../system/errors.ts';
+import {HekafsError, type HekafsErrorCode} from '../../system/errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Marker, type SetRecord} from '../../membership/marker.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type PeerAnswer} from '../../membership/peer-answer.ts';
-import {
-	describePendingHeals,
-	describeSplitBrain,
-	TWO_FILESYSTEMS_REMEDY,
-	formatServer,
-} from '../../membership/reasons.ts';
-import {type Member, type StatusReport} from '../../membership/report.ts';
+import {TWO_FILESYSTEMS_REMEDY, formatServer} from '../../membership/reasons.ts';
+import {type Member} from '../../membership/report.ts';
 import {type Server, type ServerSet} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
 import {nextAttemptAbove} from '../../membership/vote.ts';
@@ -91,12 +87,9 @@ export interface ClusterObservation {
 	readonly verdict: Verdict | undefined;
 	/** The servers to which the current mount is connected or, if the mount fails, whose bricks accept connections. */
 	readonly up: ReadonlySet<NodeUuid>;
-	/** Null if not counted. Heals are counted again under the lock. */
-	readonly heals: StatusReport['heals'];
 }
 
 export interface ChangePlan {
-	readonly kind: 'plan';
 	/** Undefined for a bootstrap. */
 	readonly from: ServerSet | undefined;
 	readonly to: ServerSet;
@@ -109,21 +102,12 @@ export interface ChangePlan {
 	readonly warnings: readonly string[];
 }
 
-export interface PlanRefusal {
-	readonly kind: 'refused';
-	readonly code: HekafsErrorCode;
-	readonly message: string;
-	readonly remedy: string;
-}
-
-export type PlanResult = ChangePlan | PlanRefusal;
-
-/** Creates a planner's refusal, which the coordinator throws as a HekafsError. */
-export const refuse = (
+/** Creates the error with which a change is refused. */
+export const refusal = (
 	message: string,
 	remedy: string,
 	code: HekafsErrorCode = 'HEKAFS_REFUSED',
-): PlanRefusal => ({kind: 'refused', code, message, remedy});
+): HekafsError => new HekafsError(code, message, {remedy});
 
 const listNodes = (uuids: readonly NodeUuid[], formatNode: NodeFormatter): string =>
 	uuids.length === 0 ? 'none' : uuids.map(formatNode).join(', ');
@@ -200,7 +184,7 @@ export const describeStep = (step: ChangeStep, formatNode: NodeFormatter = uuid 
 	}
 };
 
-const STATUS_REMEDY = 'Run `hfs_config status` for details.';
+export const STATUS_REMEDY = 'Run `hfs_config status` for details.';
 
 /** Formats a node as its first address and UUID, or as the UUID alone if it has no address. */
 export const describeNode = (observation: ClusterObservation, uuid: NodeUuid): string => {
@@ -222,11 +206,11 @@ export const listRespondingPeers = (observation: ClusterObservation): readonly N
 export const areAllReachable = ({members, answers}: ClusterObservation): boolean =>
 	members?.every(({uuid, joined}) => joined === false || answers.get(uuid)?.kind === 'report') ?? false;
 
-/** Returns the current set if it is verified, otherwise a refusal. */
-export const getVerifiedSet = (observation: ClusterObservation): ServerSet | PlanRefusal => {
+/** Returns the current set, or refuses if it is not verified. */
+export const requireVerifiedSet = (observation: ClusterObservation): ServerSet => {
 	if (observation.verdict?.kind === 'agreed') return observation.verdict.set;
 	const [reason] = observation.verdict?.reasons ?? [];
-	return refuse(
+	throw refusal(
 		`cannot change the server set until it is verified: ${reason?.text ?? 'the config filesystem is not mounted on this node'}`,
 		reason?.remedy ?? STATUS_REMEDY,
 		// Another node's change is transient, so the caller should retry.
@@ -235,67 +219,40 @@ export const getVerifiedSet = (observation: ClusterObservation): ServerSet | Pla
 };
 
 /** Refuses if a peer belongs to a different filesystem. */
-export const refuseIfTwoFilesystems = (
-	observation: ClusterObservation,
-	set: ServerSet,
-): PlanRefusal | undefined => {
+export const requireOneFilesystem = (observation: ClusterObservation, set: ServerSet): void => {
 	for (const [uuid, answer] of observation.answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if (other !== null && other !== set.filesystemId)
-			return refuse(
+			throw refusal(
 				`node ${describeNode(observation, uuid)} belongs to the config filesystem ${other}, but this node belongs to ${set.filesystemId}`,
 				TWO_FILESYSTEMS_REMEDY,
 			);
 	}
-	return undefined;
 };
 
 /** Refuses unless each server's brick is connected and its hekafsd, which must restart the brick, is reachable. */
-export const refuseIfServerDown = (
-	observation: ClusterObservation,
-	servers: readonly Server[],
-): PlanRefusal | undefined => {
+export const requireServersUp = (observation: ClusterObservation, servers: readonly Server[]): void => {
 	for (const server of servers) {
 		const answer = observation.answers.get(server.uuid);
 		const isUp = observation.up.has(server.uuid);
 		if (!isUp && (server.uuid === observation.self.uuid || answer?.kind === 'report'))
-			return refuse(
+			throw refusal(
 				`the brick of config server ${formatServer(server)} is down`,
 				'Its hekafsd restarts the brick. Wait until `hfs_config status` shows healthy, or follow the advice shown there.',
 				'HEKAFS_BUSY',
 			);
 		if (!isUp)
-			return refuse(
+			throw refusal(
 				`config server ${formatServer(server)} is down`,
 				`Start hekafsd on ${server.address}. If that server is permanently lost, run: hfs_config retire ${server.address}`,
 			);
 		if (server.uuid !== observation.self.uuid && answer?.kind !== 'report')
-			return refuse(
+			throw refusal(
 				`cannot reach hekafsd on config server ${formatServer(server)}: ${answer?.problem ?? 'the server is not a member of this cluster'}`,
 				'Start hekafsd on that server and check `gluster peer status`. Every server must restart its brick for the new server set.',
 				'HEKAFS_PEER_UNREACHABLE',
 			);
 	}
-	return undefined;
-};
-
-export const SPLIT_BRAIN_REMEDY = 'Resolve the split brain first; `hfs_config status` shows how.';
-export const PENDING_HEALS_REMEDY =
-	'The servers heal automatically. Wait until `hfs_config status` shows healthy, then try again.';
-
-/**
- * Refuses while files are in split brain or heals are pending.
- * @param pendingAllowed Set when a dead server leaves, since its pending heals cannot be distinguished from others.
- */
-export const refuseIfUnhealed = (
-	{heals}: ClusterObservation,
-	{pendingAllowed}: {readonly pendingAllowed: boolean},
-): PlanRefusal | undefined => {
-	if (heals === null) return undefined;
-	if (heals.splitBrain > 0) return refuse(describeSplitBrain(heals.splitBrain), SPLIT_BRAIN_REMEDY);
-	if (heals.pending > 0 && !pendingAllowed)
-		return refuse(describePendingHeals(heals.pending), PENDING_HEALS_REMEDY, 'HEKAFS_BUSY');
-	return undefined;
 };
 
 /** Returns warnings about the fault tolerance of a set of this size. */

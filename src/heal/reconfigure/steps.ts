@@ -23,7 +23,7 @@ import {
 } from '../switch-mount.ts';
 import {requireLocksReclaimed} from '../readiness.ts';
 import {type ControllerState} from '../controller-state.ts';
-import {PENDING_HEALS_REMEDY, SPLIT_BRAIN_REMEDY, type ChangeStep} from './plan.ts';
+import {type ChangeStep, refusal, STATUS_REMEDY} from './plan.ts';
 import {type GenerationMount, type HealSummary} from '../ports.ts';
 import {
 	archiveBrick,
@@ -141,15 +141,16 @@ const lock: Executor<'lock'> = async context => {
 	context.lockedIn = store;
 };
 
+const SPLIT_BRAIN_REMEDY = 'Resolve the split brain first; `hfs_config status` shows how.';
+const PENDING_HEALS_REMEDY =
+	'The servers heal automatically. Wait until `hfs_config status` shows healthy, then try again.';
+
 /** A server set change may start only from a healthy state, which is checked again under the lock. */
 const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 	const {node, from} = context;
 	const probe = node.probe;
-	if (from === undefined || probe?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
-		throw new HekafsError('HEKAFS_REFUSED', 'the server set has changed meanwhile', {
-			remedy: 'Run `hfs_config status` for details.',
-		});
-	}
+	if (from === undefined || probe?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch)
+		throw refusal('the server set has changed meanwhile', STATUS_REMEDY);
 	const down = from.servers.filter(server => server.uuid !== step.except && !probe.view.up.has(server.uuid));
 	if (down.length > 0) {
 		// All were up at planning time. The retry's plan distinguishes a restarting brick from a lost server.
@@ -160,10 +161,7 @@ const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 		});
 	}
 	const heals = await countHealsUnderLock(context, from, step.except !== undefined);
-	if (heals.splitBrain > 0)
-		throw new HekafsError('HEKAFS_REFUSED', describeSplitBrain(heals.splitBrain), {
-			remedy: SPLIT_BRAIN_REMEDY,
-		});
+	if (heals.splitBrain > 0) throw refusal(describeSplitBrain(heals.splitBrain), SPLIT_BRAIN_REMEDY);
 	if (heals.pending > 0 && step.except === undefined)
 		throw new HekafsError('HEKAFS_BUSY', describePendingHeals(heals.pending), {remedy: PENDING_HEALS_REMEDY});
 };
@@ -525,9 +523,7 @@ const decide: Executor<'decide'> = async (context, step) => {
 	const request = {kind: 'accept', ballot: FIRST_BALLOT, word: 'go'} as const;
 	const outcome = evaluateAccepts(change, 'go', await requestVotes(node, change, request, step.servers));
 	if (outcome.kind !== 'decided' || outcome.word !== 'go')
-		throw new HekafsError('HEKAFS_BUSY', 'too few config servers agreed to the new set', {
-			remedy: 'Run `hfs_config status` for details.',
-		});
+		throw refusal('too few config servers agreed to the new set', STATUS_REMEDY, 'HEKAFS_BUSY');
 	context.decided = true;
 };
 

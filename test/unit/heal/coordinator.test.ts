@@ -149,6 +149,21 @@ test('retires a dead server although its pending heals are too many to count', a
 	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
 });
 
+for (const [heals, message] of [
+	[{pending: 20, splitBrain: 0}, '20 heals are pending'],
+	[{pending: 1, splitBrain: 1}, '1 file is in split brain'],
+] as const)
+	test(`refuses to retire a server while ${message}`, async t => {
+		const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+		await run.awaitConvergence();
+		const {node, changes} = run.cluster.daemon(3);
+		node.ports.bricks.countHeals = async () => Promise.resolve({...heals, unreachable: 0});
+		const refused = t.throwsAsync(changes.retire({subject: node.self, progress: () => undefined}), {message});
+		await run.advance(3 * MINUTE_MS);
+		await refused;
+		t.is(node.state?.set.servers.length, 3);
+	});
+
 /** Makes this node's changes fail at the steps for which `shouldFail` is true. */
 const failWhen = (
 	run: SimulatedRun,

@@ -2,10 +2,10 @@ import test from 'ava';
 import {
 	type ClusterObservation,
 	describeStep,
-	type PlanResult,
+	type ChangePlan,
 	type ChangeStep,
 } from '../../../src/heal/reconfigure/plan.ts';
-import {planBootstrap, planJoin, planServe} from '../../../src/heal/reconfigure/plan-serve.ts';
+import * as serve from '../../../src/heal/reconfigure/plan-serve.ts';
 import {planRetire} from '../../../src/heal/reconfigure/plan-retire.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet, computeSetId} from '../../../src/membership/server-set.ts';
@@ -28,11 +28,33 @@ import {
 	uuidOf,
 	uuids,
 } from '../../support/sets.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
+
+type PlanResult =
+	| ({readonly kind: 'plan'} & ChangePlan)
+	| {readonly kind: 'refused'; readonly error: HekafsError};
+
+/** Makes a planner return its refusal. */
+const catching =
+	<Args extends unknown[]>(planner: (...args: Args) => ChangePlan) =>
+	(...args: Args): PlanResult => {
+		try {
+			return {kind: 'plan', ...planner(...args)};
+		} catch (error) {
+			if (error instanceof HekafsError) return {kind: 'refused', error};
+			throw error;
+		}
+	};
+const planBootstrap = catching(serve.planBootstrap);
+const planJoin = catching(serve.planJoin);
+const planServe = catching(serve.planServe);
 
 const steps = (result: PlanResult): readonly ChangeStep['kind'][] | string =>
-	result.kind === 'plan' ? result.steps.map(s => s.kind) : result.message;
+	result.kind === 'plan' ? result.steps.map(s => s.kind) : result.error.message;
 const refusal = (result: PlanResult): string =>
-	result.kind === 'refused' ? `${result.code}: ${result.message} | ${result.remedy}` : 'planned';
+	result.kind === 'refused'
+		? `${result.error.code}: ${result.error.message} | ${result.error.remedy}`
+		: 'planned';
 
 const request = {newFilesystemId: FS, bootstrap: false};
 const unknown = {kind: 'unknown', reasons: [reasonFor.markersUnreadable('ENOTCONN')]} as const;
@@ -106,13 +128,11 @@ test('bootstrap: refuses if a filesystem exists, even with --bootstrap', t => {
 		refusal(planBootstrap(observation, {...request, bootstrap: true})),
 		/already exists: node h2 .*one of its servers/,
 	);
-	t.regex(refusal(planBootstrap(makeObservation(1, setOf(1, [1])), request)), /is already a config server/);
-	t.regex(
-		refusal(planBootstrap(makeObservation(4, setOf(1, [1])), request)),
-		new RegExp(`belongs to .* ${FS}`),
-	);
-	const noState = {...makeObservation(4, setOf(1, [1])), state: undefined};
-	t.regex(refusal(planBootstrap(noState, request)), /belongs to the config filesystem that it has mounted/);
+	const forced = {...request, bootstrap: true};
+	t.regex(refusal(planServe(makeObservation(1, setOf(1, [1])), forced)), /is already a config server/);
+	const client = makeObservation(4, setOf(1, [1]));
+	for (const state of [client.state, undefined])
+		t.is(steps(planServe({...client, state}, forced))[0], 'lock');
 });
 
 test('bootstrap: restarts with the same ID after an interruption', t => {
@@ -238,8 +258,6 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 		/UNREACHABLE.*h2 .*connection refused/,
 	],
 	['a server that is not a member', withResponses(joining, [2, undefined]), /h2 .*not a member/],
-	['heals pending', {...joining, heals: {pending: 2, splitBrain: 0}}, /^HEKAFS_BUSY: 2 heals/],
-	['split brain', {...joining, heals: {pending: 2, splitBrain: 1}}, /^HEKAFS_REFUSED: 1 file is/],
 	['members unknown', {...joining, members: null}, /cannot list the members.*gluster peer status/],
 	[
 		'an old brick in the way',
@@ -275,10 +293,6 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 for (const [name, observation, expected] of refusedJoins)
 	test(`join refused: ${name}`, t => t.regex(refusal(planJoin(observation)), expected));
 
-test('join: leaves uncounted heals to the check under the lock', t => {
-	t.is(planJoin({...joining, heals: null}).kind, 'plan');
-});
-
 test('serve: chooses between bootstrap and join', t => {
 	t.is(planServe(makeObservation(1, null), request).kind, 'plan');
 	t.is(steps(planServe(joining, request))[0], 'lock');
@@ -293,7 +307,7 @@ test('serve: chooses between bootstrap and join', t => {
 
 const three = setOf(3, [1, 2, 3]);
 const retire = (observation: ClusterObservation, n: number): PlanResult =>
-	planRetire(observation, {subject: uuidOf(n)});
+	catching(planRetire)(observation, {subject: uuidOf(n)});
 
 test('retire: plans the steps for the local server', t => {
 	const result = retire(makeObservation(2, three), 2);
@@ -353,7 +367,7 @@ const withoutServer = (observation: ClusterObservation, set: ServerSet, n: numbe
 test('retire: accepts a dead server, from a server and from a client', t => {
 	for (const n of [1, 4]) {
 		const observation = withoutServer(makeObservation(n, three), three, 3);
-		const result = retire({...observation, heals: {pending: 9, splitBrain: 0}}, 3);
+		const result = retire(observation, 3);
 		t.is(result.kind, 'plan', refusal(result));
 		if (result.kind !== 'plan') continue;
 		t.deepEqual(result.steps[1], {kind: 'requireHealthy', except: uuidOf(3)});
@@ -414,13 +428,6 @@ const refusedRetirements: ReadonlyArray<readonly [string, ClusterObservation, nu
 		withResponses(thirdLost, [2, UNRESPONSIVE]),
 		3,
 		/cannot reach hekafsd .* h2 /,
-	],
-	['split brain', {...thirdLost, heals: {pending: 0, splitBrain: 2}}, 3, /2 files are in split brain/],
-	[
-		'itself with heals pending',
-		{...makeObservation(1, three), heals: {pending: 1, splitBrain: 0}},
-		1,
-		/1 heal is pending/,
 	],
 	['not verified', {...thirdLost, verdict: unknown}, 3, /until it is verified/],
 	[
