@@ -16,6 +16,7 @@ import {reasonFor} from '../membership/reasons.ts';
 import {hasServer, isSameSet, type ServerSet} from '../membership/server-set.ts';
 import {type VoteResponse} from '../membership/vote.ts';
 import {type ControllerState} from './controller-state.ts';
+import {type ServeCommand} from './ports.ts';
 
 /**
  * Handles `prepare`: records the server set change and stops the brick. Before another server is retired, the brick marks that
@@ -63,6 +64,21 @@ const stopIfMismatched = async (node: ControllerState): Promise<void> => {
 	if (set !== undefined && directory !== undefined && (await bricks.isRunning(set, directory))) return;
 	await bricks.stopSelfHeal();
 	await bricks.stop();
+};
+
+/**
+ * Handles `start` and `heal` for a change that this node has recorded. Both start the brick under the new set's name, and
+ * leave it alone if it is running. `heal` also starts the self-heal daemon, and `start` stops it.
+ * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile.
+ */
+export const serveForChange = async (
+	node: ControllerState,
+	change: SetChange,
+	command: ServeCommand,
+): Promise<void> => {
+	await startBrickForChange(node, change.to);
+	if (command.kind === 'heal') await startHealingFenced(node, change, command.isDead);
+	else await node.withBrickLock(async () => node.ports.bricks.stopSelfHeal());
 };
 
 /**

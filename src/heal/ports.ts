@@ -274,13 +274,17 @@ export interface PeerRequest {
  */
 export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
-/** What a server can be requested to do for a server set change: vote, or run a step of a change that it has recorded. */
-export type ChangeCommand =
-	| VoteRequest
+/** How a server runs its brick behind the fence. */
+export type ServeCommand =
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
 	| {readonly kind: 'start'}
 	/** Heal the servers of the old set under the new set's name. `isDead` excludes the leaving server. */
-	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined}
+	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined};
+
+/** What a server can be requested to do for a server set change: vote, or run a step of a change that it has recorded. */
+export type ChangeCommand =
+	| VoteRequest
+	| ServeCommand
 	/** Confirm that the joining server's brick is reachable and, unless it is a complete copy, marked; or fail. */
 	| {readonly kind: 'marked'; readonly isSeeded?: boolean | undefined}
 	| BlameCommand;

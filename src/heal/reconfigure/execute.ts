@@ -41,12 +41,6 @@ export const executePlan = async (
 		from: plan.from,
 		to: plan.to,
 		why: `node ${node.self} is changing the server set to epoch ${plan.to.epoch}`,
-		maintenance: undefined,
-		lockedIn: undefined,
-		brickDirectory: undefined,
-		deferring: new Set(),
-		fenced: false,
-		decided: false,
 	};
 	const {steps} = plan;
 	const reported = steps.filter(({kind}) => kind !== 'unlock');
@@ -104,10 +98,10 @@ const finalizeFailedChange = async (context: ChangeContext): Promise<boolean> =>
 	await context.maintenance?.end();
 	try {
 		if (change === undefined) return await rollBackBootstrap(node, brickDirectory);
-		if (context.fenced) {
+		if (context.fenced === true) {
 			const decision = await finalizeWithRetries(node, change);
 			// `moved` after a decision means that other servers have completed the change.
-			return decision === 'go' || (decision === 'moved' && context.decided);
+			return decision === 'go' || (decision === 'moved' && context.decided === true);
 		}
 		if (brickDirectory !== undefined) await archiveBrick(node, brickDirectory);
 	} catch (error) {
@@ -139,7 +133,7 @@ const finalizeWithRetries = async (
  * first.
  */
 const explainDisconnect = ({fenced}: ChangeContext, error: unknown): unknown => {
-	if (fenced || !isDisconnect(error)) return error;
+	if (fenced === true || !isDisconnect(error)) return error;
 	return new HekafsError(
 		'HEKAFS_BUSY',
 		'lost the connection to the config filesystem before the change began: another node is changing the server set, or servers are down',

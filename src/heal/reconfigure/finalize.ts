@@ -91,12 +91,6 @@ const completeChange = async (node: ControllerState, change: SetChange): Promise
 		from: change.from,
 		to: change.to,
 		why: `completing the change to epoch ${change.to.epoch}`,
-		maintenance: undefined,
-		lockedIn: undefined,
-		brickDirectory: undefined,
-		deferring: new Set(),
-		fenced: true,
-		decided: true,
 	};
 	const others = new Set([...change.from.servers, ...change.to.servers].map(s => s.uuid));
 	others.delete(node.self);

@@ -14,9 +14,8 @@ import {
 	fenceBrick,
 	rolledBackError,
 	prepareForChange,
-	startBrickForChange,
-	startHealingFenced,
 	startServing,
+	serveForChange,
 } from '../local-brick.ts';
 
 /** How long a request waits in `ControllerState.runExclusive` behind a reconcile action or another change. */
@@ -126,7 +125,8 @@ export class PeerHandler {
 				});
 			case 'start':
 			case 'heal':
-				return this.#serve(change, question);
+				await serveForChange(node, change, question);
+				return this.#confirmation;
 			case 'blames':
 				return {
 					kind: 'blames',
@@ -148,16 +148,6 @@ export class PeerHandler {
 		}
 	}
 
-	/** Requires that this node has recorded the change. */
-	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<VoteResponse> {
-		const node = this.#node;
-		const {bricks} = node.ports;
-		await startBrickForChange(node, change.to);
-		if (question.kind === 'heal') await startHealingFenced(node, change, question.isDead);
-		else await node.withBrickLock(async () => bricks.stopSelfHeal());
-		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
-	}
-
 	/** Confirms that this node can reach the joining server and, unless the new brick is seeded, that the local brick blames it. */
 	async #confirmMark(change: SetChange, isSeeded: boolean): Promise<VoteResponse> {
 		const node = this.#node;
@@ -176,7 +166,12 @@ export class PeerHandler {
 			throw new HekafsError('HEKAFS_BRICK_FAILED', `the new brick is not marked on server ${node.self}`, {
 				remedy: 'The change was rolled back. Try again.',
 			});
-		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
+		return this.#confirmation;
+	}
+
+	/** The response to a step that is not a vote. */
+	get #confirmation(): VoteResponse {
+		return {kind: 'yes', accepted: this.#node.state?.pending?.accepted ?? null};
 	}
 
 	/** Returns the directory of the brick that takes part in the change. */

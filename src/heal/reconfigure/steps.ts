@@ -24,14 +24,14 @@ import {
 import {requireLocksReclaimed} from '../readiness.ts';
 import {type ControllerState} from '../controller-state.ts';
 import {type ChangeStep, refusal, STATUS_REMEDY} from './plan.ts';
-import {type GenerationMount, type HealSummary} from '../ports.ts';
+import {type GenerationMount, type HealSummary, type ServeCommand} from '../ports.ts';
 import {
 	archiveBrick,
 	fenceBrick,
-	prepareForChange as prepareHere,
+	prepareForChange,
 	startBrickForChange,
-	startHealingFenced,
 	describeArchive,
+	serveForChange,
 } from '../local-brick.ts';
 import {
 	INTERNAL_METADATA,
@@ -56,11 +56,11 @@ export interface ChangeContext {
 	/** A one-line description of the change, for reasons and logs. */
 	readonly why: string;
 	/** The new set's mount, until it is handed to the overlay. */
-	maintenance: GenerationMount | undefined;
+	maintenance?: GenerationMount | undefined;
 	/** The mount through which the cluster lock is held. */
-	lockedIn: MetadataStore | undefined;
+	lockedIn?: MetadataStore | undefined;
 	/** The new brick directory of this node. */
-	brickDirectory: string | undefined;
+	brickDirectory?: string;
 	/** Whether that directory is a verified copy of an old server's brick, and so needs no heal. */
 	isSeeded?: boolean | undefined;
 	/** Whether this node's new brick has been started, after which its directory must not be replaced. */
@@ -68,68 +68,19 @@ export interface ChangeContext {
 	/** When `closeGate` began, by the clock of the ports. */
 	pausedAtMs?: number;
 	/** The nodes that defer their switchover and need no further requests. */
-	readonly deferring: Set<NodeUuid>;
+	deferring?: ReadonlySet<NodeUuid>;
 	/** Whether a server may have recorded the change. From then on it cannot be dropped without a vote. */
-	fenced: boolean;
+	fenced?: boolean;
 	/** Whether the old set is known to have decided `go`. From then on the change can only be completed. */
-	decided: boolean;
+	decided?: boolean;
 }
-
-/**
- * Runs one step. The cases, and the functions below, are in the order of a join.
- * @throws HekafsError, or a system error of the mount. The caller must then finalize the change.
- */
-export const runStep = async (context: ChangeContext, step: ChangeStep): Promise<void> => {
-	switch (step.kind) {
-		case 'lock':
-			return lock(context, step);
-		case 'requireHealthy':
-			return requireHealthy(context, step);
-		case 'writeChange':
-			return writeChange(requireCurrentStore(context), step.change);
-		case 'prepareBrick':
-			return prepareBrick(context, step);
-		case 'announce':
-			return announce(context, step);
-		case 'closeGate':
-			return closeGate(context, step);
-		case 'tellMembersSwitching':
-			return pauseMembers(context, step);
-		case 'prepareServers':
-			return prepareServers(context, step);
-		case 'startBricks':
-			return startBricks(context, step);
-		case 'requireHealed':
-			return requireHealed(context, step);
-		case 'finishSeed':
-			return finishSeed(context, step);
-		case 'markNewBrick':
-			return markNewBrick(context, step);
-		case 'mountMaintenance':
-			return mountMaintenance(context, step);
-		case 'decide':
-			return decide(context, step);
-		case 'writeRecord':
-			return writeRecordOnce(context, step);
-		case 'writeMarker':
-			return writeMarker(requireMaintenanceMount(context).store, step.marker);
-		case 'removeMarker':
-			return removeMarker(requireMaintenanceMount(context).store, step.uuid);
-		case 'removeChange':
-			return removeChange(requireMaintenanceMount(context).store);
-		case 'adopt':
-			return switchOverAll(context, step);
-		case 'setBrickAside':
-			return archiveOwnBrick(context, step);
-		case 'unlock':
-			return unlock(context, step);
-	}
-};
 
 type Executor<K extends ChangeStep['kind']> = (
 	context: ChangeContext,
 	step: Extract<ChangeStep, {kind: K}>,
 ) => Promise<void>;
+
+// The executors are in the order of a join.
 
 const lock: Executor<'lock'> = async context => {
 	const store = requireCurrentStore(context);
@@ -229,11 +180,12 @@ const STAGGER_MS = 2000;
  */
 const announce: Executor<'announce'> = async (context, step) => {
 	const {node, to} = context;
+	const deferring = (context.deferring = new Set<NodeUuid>());
 	const notify = async (peer: NodeUuid, index: number): Promise<void> => {
 		const turnMs =
 			step.members.length > MAX_UNSTAGGERED_PEERS ? FIRST_DELAY_MS + index * STAGGER_MS : undefined;
 		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs});
-		if (defers === true) context.deferring.add(peer);
+		if (defers === true) deferring.add(peer);
 	};
 	await waitForNotifications(context, [node.ports.overlay.prepareGeneration(), ...step.members.map(notify)]);
 };
@@ -277,59 +229,63 @@ const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 	const prepare = async (server: NodeUuid): Promise<void> => {
 		const response =
 			server === node.self
-				? await prepareHere(node, change)
+				? await prepareForChange(node, change)
 				: await node.ports.peers.request(server, change, {kind: 'prepare'});
 		if (response.kind !== 'yes') throw toRefusalError(server, response);
 	};
-	// Wait for all responses: a slow server could otherwise prepare after the rollback.
-	const results = await Promise.allSettled(step.servers.map(prepare));
-	for (const result of results) if (result.status === 'rejected') throw result.reason;
+	await waitForAll(step.servers.map(prepare));
+};
+
+/** Like `Promise.all`, but also waits after a failure: a slow server must not prepare or start its brick after the rollback. */
+const waitForAll = async (requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
+	for (const result of await Promise.allSettled(requests))
+		if (result.status === 'rejected') throw result.reason;
+};
+
+/** Runs `serveForChange` on each of the servers, which may include this node. */
+const serveOn = async (
+	context: ChangeContext,
+	servers: readonly NodeUuid[],
+	command: ServeCommand,
+): Promise<void> => {
+	const {node} = context;
+	await waitForAll(
+		servers.map(async server =>
+			server === node.self
+				? serveForChange(node, requireChange(context), command)
+				: node.ports.peers.request(server, requireChange(context), command),
+		),
+	);
 };
 
 /** Converts a server's refusal to take part into an error. */
 const toRefusalError = (server: NodeUuid, response: VoteResponse): HekafsError => {
 	const remedy = 'Only one change can run at a time. Check `hfs_config status`.';
-	switch (response.kind) {
-		case 'moved':
-			return new HekafsError(
-				'HEKAFS_REFUSED',
-				`the server set has changed: ${server} is in epoch ${response.set.epoch}`,
-				{
-					remedy,
-				},
-			);
-		case 'behind':
-			return new HekafsError('HEKAFS_BUSY', `config server ${server} has not verified the server set yet`, {
-				remedy: 'Wait a few seconds, then try again.',
-			});
-		default:
-			return new HekafsError(
-				'HEKAFS_BUSY',
-				`config server ${server} is taking part in another server set change`,
-				{
-					remedy,
-				},
-			);
-	}
+	if (response.kind === 'moved')
+		return refusal(`the server set has changed: ${server} is in epoch ${response.set.epoch}`, remedy);
+	if (response.kind === 'behind')
+		return refusal(
+			`config server ${server} has not verified the server set yet`,
+			'Wait a few seconds, then try again.',
+			'HEKAFS_BUSY',
+		);
+	return refusal(
+		`config server ${server} is taking part in another server set change`,
+		remedy,
+		'HEKAFS_BUSY',
+	);
 };
 
 /** Starts the bricks under the name of the new set; each hekafsd starts its own. */
 const startBricks: Executor<'startBricks'> = async (context, step) => {
-	const {node, to} = context;
-	const start = async (server: NodeUuid): Promise<void> => {
-		if (server === node.self) await startBrickForChange(node, to);
-		else await node.ports.peers.request(server, requireChange(context), {kind: 'start'});
-	};
 	// Without a copy to finish, the new brick starts alongside the others, which shortens the pause.
-	const isDue = step.fresh || node.ports.seed?.hasCopy !== true;
+	const isDue = step.fresh || context.node.ports.seed?.hasCopy !== true;
 	const startsNew = isDue && context.brickDirectory !== undefined && context.isNewBrickStarted !== true;
 	if (startsNew) context.isNewBrickStarted = true;
-	// Wait for all responses: no brick may start after the rollback.
-	const results = await Promise.allSettled([
+	await waitForAll([
 		...(startsNew ? [startNewBrick(context)] : []),
-		...step.servers.map(start),
+		serveOn(context, step.servers, {kind: 'start'}),
 	]);
-	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
 /** Names the new brick in the state file before it holds any data, so that a restart finds it. */
@@ -383,14 +339,15 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 			return undefined;
 		});
 		if (blames === 0) {
-			if (healing) await stopHealing(context, step.servers);
+			// Daemons that do not know the joining server would remove the mark of its new brick.
+			if (healing) await serveOn(context, step.servers, {kind: 'start'});
 			return;
 		}
 		if (blames !== undefined) {
 			context.progress(`waiting for ${blames} ${blames === 1 ? 'heal' : 'heals'}`);
 			if (!healing) {
 				backlog = await countBacklog();
-				await startHealing(context, step.servers, isDead);
+				await serveOn(context, step.servers, {kind: 'heal', isDead});
 			}
 			healing = true;
 		}
@@ -422,36 +379,6 @@ const countBlameAmong = async (
 		return node.ports.bricks.countBlame(directory, among);
 	};
 	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
-};
-
-const startHealing = async (
-	context: ChangeContext,
-	servers: readonly NodeUuid[],
-	isDead: boolean,
-): Promise<void> => {
-	const {node} = context;
-	await Promise.all(
-		servers.map(async server =>
-			server === node.self
-				? startHealingFenced(node, requireChange(context), isDead)
-				: node.ports.peers.request(server, requireChange(context), {kind: 'heal', isDead}),
-		),
-	);
-};
-
-/**
- * Stops the self-heal daemons before the new brick is marked, because daemons that do not know the joining server
- * would remove the mark. On a peer, a `start` request does this: it leaves the running brick alone and stops the
- * daemon.
- */
-const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
-	const {node} = context;
-	await Promise.all(
-		servers.map(async server => {
-			if (server === node.self) await node.withBrickLock(async () => node.ports.bricks.stopSelfHeal());
-			else await node.ports.peers.request(server, requireChange(context), {kind: 'start'});
-		}),
-	);
 };
 
 /** No client can write and no heal is pending, so the source has every acknowledged write and does not change. */
@@ -604,7 +531,7 @@ const notifySwitchover = async (context: ChangeContext, members: readonly NodeUu
 };
 
 const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>
-	members.filter(peer => !deferring.has(peer));
+	members.filter(peer => deferring?.has(peer) !== true);
 
 const switchOverLocally = async (context: ChangeContext): Promise<void> => {
 	const {node, to} = context;
@@ -650,3 +577,36 @@ const unlock: Executor<'unlock'> = async context => {
 	await context.lockedIn?.unlock(INTERNAL_METADATA.lock);
 	context.lockedIn = undefined;
 };
+
+const EXECUTORS: {readonly [K in ChangeStep['kind']]: Executor<K>} = {
+	lock,
+	requireHealthy,
+	writeChange: async (context, {change}) => writeChange(requireCurrentStore(context), change),
+	prepareBrick,
+	announce,
+	closeGate,
+	tellMembersSwitching: pauseMembers,
+	prepareServers,
+	startBricks,
+	requireHealed,
+	finishSeed,
+	markNewBrick,
+	mountMaintenance,
+	decide,
+	writeRecord: writeRecordOnce,
+	writeMarker: async (context, {marker}) => writeMarker(requireMaintenanceMount(context).store, marker),
+	removeMarker: async (context, {uuid}) => removeMarker(requireMaintenanceMount(context).store, uuid),
+	removeChange: async context => removeChange(requireMaintenanceMount(context).store),
+	adopt: switchOverAll,
+	setBrickAside: archiveOwnBrick,
+	unlock,
+};
+
+/**
+ * Runs one step.
+ * @throws HekafsError, or a system error of the mount. The caller must then finalize the change.
+ */
+export const runStep = async <K extends ChangeStep['kind']>(
+	context: ChangeContext,
+	step: Extract<ChangeStep, {kind: K}> & {readonly kind: K},
+): Promise<void> => EXECUTORS[step.kind](context, step);
