@@ -17,7 +17,7 @@ import {createMemberLog} from './trust/audit.ts';
 import {TrustService} from './trust/trust.ts';
 import {createLockListing} from './lock-listing.ts';
 import {createSeedHandlers} from './seeds.ts';
-import {withReachHandler} from './api/reach.ts';
+import {handleReachRequest} from './api/reach.ts';
 
 /** Dependencies of `assembleCluster`. */
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
@@ -122,7 +122,8 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		// Otherwise monitoring could see a closed gate for a minute.
 		onStatusRequest: () => loop.resume(),
 		page: () => page.state(),
-		peers: withReachHandler(dependencies.peers, discovery),
+		peers: dependencies.peers,
+		reach: {handle: async request => handleReachRequest(request, discovery)},
 		replica: loop.quorum.replica,
 		bricks: {inspect: async request => handleInspectRequest(gluster.inspector, node.state, request)},
 		seeds: createSeedHandlers(settings, node, () => store.mirror),

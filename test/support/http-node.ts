@@ -105,7 +105,7 @@ export const recordingControl = (
 };
 
 /** Creates peer handlers that record their calls. */
-export const recordingPeers = (calls: Call[]): Service<'peers'> => {
+const recordingPeers = (calls: Call[]): Service<'peers'> => {
 	const record = async (name: string, request: unknown): Promise<{done: string}> => {
 		calls.push({name, request});
 		return await Promise.resolve({done: name});
@@ -119,10 +119,6 @@ export const recordingPeers = (calls: Call[]): Service<'peers'> => {
 		},
 		adopt: async request => await record('adopt', request),
 		locks: async request => await record('locks', request),
-		reach: async request => {
-			await record('reach', request);
-			return {called: null, ports: [], glusterfs: null, firewall: {kind: 'none', chains: []}, addresses: []};
-		},
 	};
 };
 
@@ -227,6 +223,18 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			peerPort: 8080,
 		}),
 		peers: recordingPeers(calls),
+		reach: {
+			handle: request => {
+				calls.push({name: 'reach', request});
+				return {
+					called: null,
+					ports: [],
+					glusterfs: null,
+					firewall: {kind: 'none', chains: []},
+					addresses: [],
+				};
+			},
+		},
 		control: recordingControl(calls),
 		machine: {
 			locate: refuse,

@@ -76,10 +76,10 @@ export type ControlMessage =
 	| {
 			readonly type: 'progress';
 			readonly text: string;
-			readonly done?: number;
-			readonly total?: number;
+			readonly done?: number | undefined;
+			readonly total?: number | undefined;
 			/** The kind of step, if a step of a server set change is starting. */
-			readonly step?: string;
+			readonly step?: string | undefined;
 	  }
 	| {readonly type: 'line'; readonly text: string}
 	| ({readonly type: 'result'} & ControlResult)

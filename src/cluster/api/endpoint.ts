@@ -10,9 +10,9 @@ interface EndpointBase {
 	readonly request?: z.ZodType<object>;
 }
 
-/** Served only on the control socket. `Route` describes the kinds. */
+/** Served only on the control socket. By default an operation: a POST whose response is a stream of JSON lines. */
 export interface ControlEndpoint extends EndpointBase {
-	/** Default: `operation`. */
+	/** `query`: a GET. */
 	readonly kind?: 'query';
 	/** For a query: its handler returns plain text instead of a value to be sent as JSON. */
 	readonly isText?: true;
@@ -20,13 +20,18 @@ export interface ControlEndpoint extends EndpointBase {
 	readonly maxBodyBytes?: number;
 }
 
-/** Served only over mutual TLS. `Route` describes the kinds and their options. */
+/** A POST over mutual TLS. By default only members may use it, and the reply is JSON. */
 export interface PeerEndpoint extends EndpointBase {
-	/** Default: `peer`, which only members may use. */
+	/**
+	 * `download`: the handler responds by calling `send` once. `enrollment`: open to any client with a certificate, since
+	 * the body carries its own proof: a token, or signed records.
+	 */
 	readonly kind?: 'download' | 'enrollment';
 	/** Without a schema, the reply is any JSON object, and the caller validates the fields that it uses. */
 	readonly reply?: z.ZodType<object>;
+	/** For a download: interim responses keep the client waiting for up to ten minutes. */
 	readonly isSlowToPrepare?: true;
+	/** Default: PEER_MAX_BODY_BYTES for both. */
 	readonly maxBodyBytes?: {readonly members: number; readonly others: number};
 }
 

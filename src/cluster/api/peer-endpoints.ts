@@ -122,7 +122,7 @@ export const PEER_ENDPOINTS = {
 	/** What this server knows about the heals among the connected bricks. */
 	'/v1/peer/replica': {handler: 'replica.handle', request: replicaRequestSchema, reply: replicaStatusSchema},
 	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
-	'/v1/peer/reach': {handler: 'peers.reach', request: reachRequestSchema, reply: reachResponseSchema},
+	'/v1/peer/reach': {handler: 'reach.handle', request: reachRequestSchema, reply: reachResponseSchema},
 	'/v1/peer/locate': {handler: 'machine.locate', request: locateRequestSchema, reply: sightingSchema},
 	'/v1/peer/identify': {
 		handler: 'machine.identify',

@@ -7,7 +7,6 @@ import {type Member} from '../../membership/report.ts';
 import {findMtu} from '../../discovery/measure-link.ts';
 import {runDiagnosticCommand} from '../../system/subprocess/command.ts';
 import {readGlusterfsVersion} from '../../gluster/version.ts';
-import {type Service} from './routes.ts';
 import {formatHostPort, preferIpv4} from '../../membership/address.ts';
 import {realClock} from '../../system/util/wait.ts';
 
@@ -158,7 +157,7 @@ interface KnownMembers {
  * Serves a reachability request. Connects only to known addresses of the requesting node, so it cannot be used to scan
  * other hosts.
  */
-const handleReachRequest = async (
+export const handleReachRequest = async (
 	{from, ports}: {readonly from: NodeUuid; readonly ports: readonly number[]},
 	known: KnownMembers,
 ): Promise<ReachResponse> => {
@@ -192,16 +191,3 @@ const handleReachRequest = async (
 		addresses: resolved.flatMap(({uuid, address}) => (address === undefined ? [] : [{uuid, address}])),
 	};
 };
-
-/** Adds the `reach` handler to the peer request handlers. */
-export const withReachHandler = (
-	peers: Omit<Service<'peers'>, 'reach'>,
-	known: KnownMembers,
-): Service<'peers'> => ({
-	locks: async (request, context) => peers.locks(request, context),
-	announce: async (request, context) => peers.announce(request, context),
-	switching: async (request, context) => peers.switching(request, context),
-	change: async (request, context) => peers.change(request, context),
-	adopt: async (request, context) => peers.adopt(request, context),
-	reach: async request => handleReachRequest(request, known),
-});

@@ -10,18 +10,15 @@ import {TLSSocket} from 'node:tls';
 import createDebug from 'debug';
 import {abortWith} from '../../system/util/abort-with.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {PAGE_HEADERS} from './page/document.ts';
-import {type EventStreams} from './page/events.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
 import {getPeerCertificate} from '../../membership/keys/tls-client.ts';
-import {type NodeUuid} from '../../membership/ids.ts';
 import {computeFingerprint, type Fingerprint} from '../../membership/keyring.ts';
 import {realClock, startInterval, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
-import {type ControlMessage} from './control.ts';
+import {type ControlMessage, type ControlContext, type ControlResult} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-endpoints.ts';
-import {type HttpTransport, allowedMethods, type Route, TEXT_TYPE} from './routes.ts';
-import {type DownloadSender} from './endpoint.ts';
+import {type DownloadSender, type ControlEndpoint, type PeerEndpoint} from './endpoint.ts';
+import {decodeJson, decodeValue} from '../../membership/decode.ts';
 
 const tooLargeError = (maxBytes: number): HttpError =>
 	new HttpError(413, `the request body exceeds ${maxBytes} bytes`, 'Send a smaller request.', {
@@ -81,22 +78,35 @@ const PREPARE_MAX_MS = 600_000;
 /** A peer's request is abandoned after this time. */
 const PEER_DEADLINE_MS = 60_000;
 
-export interface RequestHandlerOptions {
-	readonly routes: readonly Route[];
-	readonly credentials: Credentials;
-	/** Called for each request whose client has authenticated as a member. */
-	readonly onMember: (request: IncomingMessage, response: ServerResponse, key: Fingerprint) => void;
-	readonly eventStreams: EventStreams;
-	/** Aborted when the server closes. */
-	readonly closing: AbortSignal;
-}
+const CONTROL_BODY_BYTES = 64 * 1024;
 
-type RouteOf<K extends Route['kind']> = Extract<Route, {kind: K}>;
+/** `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: the control socket, for root on this node. */
+export type HttpTransport = 'tcp' | 'tls' | 'socket';
+
 interface Exchange {
 	readonly request: IncomingMessage;
 	readonly response: ServerResponse;
+	readonly transport: HttpTransport;
+	readonly path: string;
 	/** Aborted when the client disconnects or the server closes. */
 	readonly signal: AbortSignal;
+}
+
+export interface Route {
+	readonly path: string;
+	readonly transports: readonly HttpTransport[];
+	readonly methods: readonly string[];
+	/** An error becomes the response. */
+	readonly handle: (exchange: Exchange) => Promise<void> | void;
+}
+
+/** A handler of any endpoint. `RouteHandlers` has checked its real signature against the table. */
+export type BoundHandler = <Result>(...args: unknown[]) => Promise<Result>;
+
+export interface Authentication {
+	readonly credentials: Credentials;
+	/** Called for each request whose client has authenticated as a member. */
+	readonly onMember: (request: IncomingMessage, response: ServerResponse, key: Fingerprint) => void;
 }
 
 const unauthenticatedError = (problem: string): HekafsError =>
@@ -105,21 +115,18 @@ const unauthenticatedError = (problem: string): HekafsError =>
 			'Run `hfs_config token` on a member, then `hfs_config join TOKEN` on the node that sent the request.',
 	});
 
-const findRoute = (
-	routes: readonly Route[],
-	transport: HttpTransport,
-	method: string,
-	path: string,
-): Route => {
+const dispatch = async (routes: readonly Route[], exchange: Exchange): Promise<void> => {
+	const {transport, path} = exchange;
+	const {method = ''} = exchange.request;
 	const route = routes.find(r => r.path === path && r.transports.includes(transport));
 	if (route === undefined)
 		throw new HttpError(404, `path not found: ${path.slice(0, 200)}`, 'GET / lists the available paths.');
-	const methods = allowedMethods(route);
+	const {methods} = route;
 	if (!methods.includes(method))
 		throw new HttpError(405, `${path} does not allow ${method}`, `Use ${methods.join(' or ')}.`, {
 			allow: methods.join(', '),
 		});
-	return route;
+	await route.handle(exchange);
 };
 
 /** The declared length lets the client detect a truncated file. */
@@ -139,53 +146,77 @@ const sendStream = async (response: ServerResponse, stream: AsyncGenerator<Buffe
 	await pipeline(stream, response);
 };
 
-/** The key is checked against the keyring for every request, so a revocation also applies to connections that are already open. */
-const handlePeerRequest = async (
-	route: RouteOf<'peer' | 'download' | 'enrollment'>,
-	{request, response, signal}: Exchange,
-	{credentials, onMember}: RequestHandlerOptions,
+/** @throws HekafsError HEKAFS_PEER_INVALID, or as `readBody`. */
+const readPeerRequest = async (
+	request: IncomingMessage,
+	schema: PeerEndpoint['request'],
+	maxBytes: number,
+): Promise<object> => {
+	const body = await readBody(request, maxBytes);
+	if (schema === undefined) return {};
+	const decoded = decodeJson(body, schema, maxBytes);
+	if (decoded.ok) return decoded.value;
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`, {
+		remedy: 'Run the same version of HekaFS on all nodes.',
+	});
+};
+
+/**
+ * Serves a peer endpoint. The key is checked against the keyring for every request, so a revocation also applies to
+ * connections that are already open.
+ */
+export const handlePeerRequest = async (
+	{kind, request: schema, maxBodyBytes, isSlowToPrepare}: PeerEndpoint,
+	call: BoundHandler,
+	{request, response, path, signal}: Exchange,
+	{credentials, onMember}: Authentication,
 ): Promise<void> => {
 	const certificate = request.socket instanceof TLSSocket ? getPeerCertificate(request.socket) : undefined;
 	if (certificate === undefined) throw unauthenticatedError('the client presented no certificate');
 	const key = computeFingerprint(certificate);
 	const from = credentials.keyring.findOwner(key);
 	if (from !== undefined) onMember(request, response, key);
-	const requireMember = (): NodeUuid => {
-		if (from !== undefined) return from;
+	else if (kind !== 'enrollment')
 		throw unauthenticatedError("the client's key is not in the keyring, or was revoked");
-	};
-	if (route.kind === 'download') {
-		requireMember();
-		const body = await readBody(request, PEER_MAX_BODY_BYTES);
+	const maxBytes = maxBodyBytes?.[from === undefined ? 'others' : 'members'] ?? PEER_MAX_BODY_BYTES;
+	if (kind === 'download') {
+		const body = await readPeerRequest(request, schema, maxBytes);
 		const send: DownloadSender = async content =>
 			typeof content === 'string' ? sendFile(response, content) : sendStream(response, content);
 		const untilMs = realClock.now() + PREPARE_MAX_MS;
 		const announce = (): void => {
 			if (!response.headersSent && realClock.now() < untilMs) response.writeProcessing();
 		};
-		const timer = route.isSlowToPrepare && startInterval(unrefClock, PROCESSING_EVERY_MS, announce);
-		await route.handle(body, send, signal).finally(() => timer?.stop());
+		const timer = isSlowToPrepare && startInterval(unrefClock, PROCESSING_EVERY_MS, announce);
+		await call(body, send, signal).finally(() => timer?.stop());
 		return;
 	}
 	const handle = async (): Promise<object> => {
-		if (route.kind === 'enrollment') {
-			const maxBytes = route.maxBodyBytes?.[from === undefined ? 'others' : 'members'];
-			return route.handle(await readBody(request, maxBytes ?? PEER_MAX_BODY_BYTES), certificate);
-		}
-		const context = {from: requireMember(), signal};
-		return route.handle(await readBody(request, PEER_MAX_BODY_BYTES), context);
+		const body = await readPeerRequest(request, schema, maxBytes);
+		return kind === 'enrollment' ? call(body, certificate) : call({...body, from}, {signal});
 	};
 	const reply = await withTimeout(handle(), PEER_DEADLINE_MS, () => {
-		throw new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`);
+		throw new HekafsError('HEKAFS_TIMEOUT', `${path} took longer than ${PEER_DEADLINE_MS / 1000} s`);
 	});
 	sendResponse(response, 200, 'application/json; charset=utf-8', JSON.stringify(reply));
 };
 
-const handleOperation = async (
-	route: RouteOf<'operation'>,
-	{request, response, signal}: Exchange,
+/** @throws HekafsError HEKAFS_USAGE */
+const decodeOperation = (body: unknown, schema: NonNullable<ControlEndpoint['request']>): object => {
+	const decoded = decodeValue(body, schema);
+	if (decoded.ok) return decoded.value;
+	throw new HekafsError('HEKAFS_USAGE', `invalid request: ${decoded.problem}`, {
+		remedy: 'Use the hfs_config of the same version as hekafsd.',
+	});
+};
+
+/** Serves an operation of the control socket. Once the body is read, an error is the last message of the stream. */
+export const handleOperation = async (
+	{request: schema, maxBodyBytes = CONTROL_BODY_BYTES}: ControlEndpoint,
+	call: BoundHandler,
+	{request, response, path, signal}: Exchange,
 ): Promise<void> => {
-	const body = parseJsonBody(await readBody(request, route.maxBodyBytes));
+	const body = parseJsonBody(await readBody(request, maxBodyBytes));
 	response.writeHead(200, {
 		'content-type': 'application/x-ndjson; charset=utf-8',
 		'cache-control': 'no-store',
@@ -207,25 +238,20 @@ const handleOperation = async (
 		if (stalledHeartbeats > MAX_STALLED_HEARTBEATS) response.destroy();
 		else response.write('\n');
 	});
+	const context: ControlContext = {
+		signal,
+		line: text => write({type: 'line', text}),
+		async drain() {
+			if (response.writableNeedDrain) await once(response, 'drain', {signal});
+		},
+		progress: (text, done, total, step) => write({type: 'progress', text, done, total, step}),
+	};
 	try {
-		const result = await route.run(body, {
-			signal,
-			line: text => write({type: 'line', text}),
-			async drain() {
-				if (response.writableNeedDrain) await once(response, 'drain', {signal});
-			},
-			progress: (text, done, total, step) =>
-				write({
-					type: 'progress',
-					text,
-					...(done === undefined ? {} : {done}),
-					...(total === undefined ? {} : {total}),
-					...(step === undefined ? {} : {step}),
-				}),
-		});
+		const args = schema === undefined ? [context] : [decodeOperation(body, schema), context];
+		const result = await call<ControlResult>(...args);
 		write({type: 'result', ...result});
 	} catch (error) {
-		debug('%s failed: %O', route.path, error);
+		debug('%s failed: %O', path, error);
 		write({type: 'error', ...toErrorBody(error)});
 	} finally {
 		heartbeat.stop();
@@ -233,60 +259,26 @@ const handleOperation = async (
 	}
 };
 
-const dispatch = async (
-	transport: HttpTransport,
-	exchange: Exchange,
-	options: RequestHandlerOptions,
-): Promise<void> => {
-	const {request, response, signal} = exchange;
-	const [path = ''] = (request.url ?? '').split('?', 1);
-	const route = findRoute(options.routes, transport, request.method ?? '', path);
-	switch (route.kind) {
-		case 'text':
-			sendResponse(response, 200, route.contentType, route.text(transport));
-			break;
-		case 'page':
-			if (request.headers.accept?.includes('text/html') === true)
-				sendResponse(response, 200, 'text/html; charset=utf-8', route.page(), PAGE_HEADERS);
-			else sendResponse(response, 200, TEXT_TYPE, route.text(), {vary: 'accept'});
-			break;
-		case 'events':
-			options.eventStreams.serve(response, {sections: route.sections, signal});
-			break;
-		case 'query':
-			sendResponse(response, 200, route.contentType, await route.query());
-			break;
-		case 'peer':
-		case 'download':
-		case 'enrollment':
-			await handlePeerRequest(route, exchange, options);
-			break;
-		case 'operation':
-			await handleOperation(route, exchange);
-			break;
-		default:
-			route satisfies never;
-	}
-};
-
 /**
  * Creates a listener for node:http's `request` event. The listener never throws, and always responds or closes the
  * connection.
+ * @param closing Aborted when the server closes.
  */
 export const createRequestHandler =
-	(listener: 'tcp' | 'socket', options: RequestHandlerOptions) =>
+	(listener: 'tcp' | 'socket', routes: readonly Route[], closing: AbortSignal) =>
 	(request: IncomingMessage, response: ServerResponse): void => {
 		const transport = request.socket instanceof TLSSocket ? 'tls' : listener;
 		const disconnected = new AbortController();
 		const {signal} = disconnected;
-		const unlink = abortWith(options.closing, disconnected);
+		const unlink = abortWith(closing, disconnected);
 		request.on('error', error => debug('request: %s', error.message));
 		response.on('error', error => debug('response: %s', error.message));
 		response.on('close', () => {
 			unlink();
 			if (!response.writableFinished) disconnected.abort(new Error('the client disconnected'));
 		});
-		dispatch(transport, {request, response, signal}, options).catch((error: unknown) => {
+		const [path = ''] = (request.url ?? '').split('?', 1);
+		dispatch(routes, {request, response, transport, path, signal}).catch((error: unknown) => {
 			debug('%s %s: %s', request.method, request.url, error instanceof Error ? error.message : error);
 			sendError(response, error);
 			// Unread body bytes would be parsed as the next request.

@@ -109,7 +109,8 @@ export const sendResponse = (
 /** Formats JSON with indentation, so that it is readable with `curl`. */
 export const toJsonText = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
-const sendJson = (
+/** Sends a value as indented JSON. */
+export const sendJson = (
 	response: ServerResponse,
 	status: number,
 	value: unknown,

@@ -1,91 +1,23 @@
 /** The routes of hekafsd: the public status, and the control and peer endpoints bound to their handlers. */
-import {HekafsError} from '../../system/errors.ts';
 import {type Snapshots} from '../../store/lease/snapshots.ts';
-import {type NodeUuid} from '../../membership/ids.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
 import {toPublicReport, toPeerReport, type StatusReport} from '../../membership/report.ts';
-import {decodeJson, decodeValue} from '../../membership/decode.ts';
-import {type ControlContext, type ControlResult} from './control.ts';
-import {toJsonText} from './responses.ts';
+import {sendJson, sendResponse} from './responses.ts';
 import {CONTROL_ENDPOINTS, type ControlTable} from './control-endpoints.ts';
-import {
-	type ControlEndpoint,
-	type ControlHandlerOf,
-	type DownloadSender,
-	type PeerEndpoint,
-	type PeerHandlerOf,
-} from './endpoint.ts';
-import {PEER_ENDPOINTS, PEER_MAX_BODY_BYTES, type PeerTable} from './peer-endpoints.ts';
-import {renderPage} from './page/document.ts';
-import {type PageSections, renderSections} from './page/sections.ts';
+import {type ControlEndpoint, type ControlHandlerOf, type PeerHandlerOf} from './endpoint.ts';
+import {PEER_ENDPOINTS, type PeerTable} from './peer-endpoints.ts';
+import {renderPage, PAGE_HEADERS} from './page/document.ts';
+import {renderSections} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
-
-/**
- * `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: the control socket, for root on this node.
- */
-export type HttpTransport = 'tcp' | 'tls' | 'socket';
-
-interface RouteBase {
-	readonly path: string;
-	readonly transports: readonly HttpTransport[];
-}
-
-export type Route =
-	/** A GET that is served synchronously from memory. */
-	| (RouteBase & {
-			readonly kind: 'text';
-			readonly contentType: string;
-			readonly text: (transport: HttpTransport) => string;
-	  })
-	/** A page for browsers; other clients get text. */
-	| (RouteBase & {
-			readonly kind: 'page';
-			readonly text: () => string;
-			readonly page: () => string;
-	  })
-	/** Server-sent events: the page's sections as they change. */
-	| (RouteBase & {readonly kind: 'events'; readonly sections: () => PageSections})
-	/** A GET with an asynchronous handler. */
-	| (RouteBase & {
-			readonly kind: 'query';
-			readonly contentType: string;
-			readonly query: () => Promise<string>;
-	  })
-	/** A POST from a member, authenticated by its key. The result is sent as JSON. */
-	| (RouteBase & {
-			readonly kind: 'peer';
-			readonly handle: (
-				body: Uint8Array,
-				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
-			) => Promise<object>;
-	  })
-	/** A POST from a member, authenticated by its key. The handler responds by calling `send` once. */
-	| (RouteBase & {
-			readonly kind: 'download';
-			/** Interim responses keep the client waiting until the handler calls `send`, for up to ten minutes. */
-			readonly isSlowToPrepare?: true;
-			readonly handle: (body: Uint8Array, send: DownloadSender, signal: AbortSignal) => Promise<void>;
-	  })
-	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
-	| (RouteBase & {
-			readonly kind: 'enrollment';
-			/** Default: PEER_MAX_BODY_BYTES for both. */
-			readonly maxBodyBytes?: {readonly members: number; readonly others: number};
-			/** @param certificate The client's certificate, DER in base64. */
-			readonly handle: (body: Uint8Array, certificate: string) => Promise<object>;
-	  })
-	/** A POST from hfs_config. The response is a stream of JSON lines. */
-	| (RouteBase & {
-			readonly kind: 'operation';
-			readonly maxBodyBytes: number;
-			readonly run: (body: unknown, context: ControlContext) => Promise<ControlResult>;
-	  });
-
-/** Returns the HTTP methods that a route accepts. */
-export const allowedMethods = (route: Route): readonly string[] => {
-	if (['peer', 'download', 'enrollment', 'operation'].includes(route.kind)) return ['POST'];
-	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
-};
+import {EventStreams} from './page/events.ts';
+import {
+	type Authentication,
+	type BoundHandler,
+	handleOperation,
+	handlePeerRequest,
+	type HttpTransport,
+	type Route,
+} from './request-handler.ts';
 
 type Endpoints = ControlTable & PeerTable;
 type ServiceName<Handler> = Handler extends `${infer Name}.${string}` ? Name : never;
@@ -111,11 +43,9 @@ export interface RouteHandlers extends Omit<Services, 'local'> {
 	readonly snapshots: Pick<Snapshots, 'serve' | 'check'>;
 }
 
-const JSON_TYPE = 'application/json; charset=utf-8';
-export const TEXT_TYPE = 'text/plain; charset=utf-8';
+const TEXT_TYPE = 'text/plain; charset=utf-8';
 const PUBLIC: readonly HttpTransport[] = ['tcp', 'socket'];
-const CONTROL_BODY_BYTES = 64 * 1024;
-
+const GET = ['GET', 'HEAD'];
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
 const indexText = (report: StatusReport): string =>
@@ -135,41 +65,34 @@ const statusRoutes = ({
 	page,
 	contacts,
 	onStatusRequest,
-}: RouteHandlers): readonly Route[] => [
-	{
-		kind: 'page',
-		path: '/',
+}: RouteHandlers): readonly Route[] => {
+	const eventStreams = new EventStreams();
+	const getPageState = (): PageState => ({...page(), contacts: contacts?.()});
+	const route = (path: string, methods: readonly string[], handle: Route['handle']): Route => ({
+		path,
 		transports: PUBLIC,
-		text: () => indexText(report()),
-		page: () => renderPage({...page(), contacts: contacts?.()}),
-	},
-	{
-		kind: 'events',
-		path: '/v1/events',
-		transports: PUBLIC,
-		sections: () => renderSections({...page(), contacts: contacts?.()}),
-	},
-	{
-		kind: 'text',
-		path: '/v1/status',
-		transports: PUBLIC,
-		contentType: JSON_TYPE,
-		text: transport => {
+		methods,
+		handle,
+	});
+	return [
+		route('/', GET, ({request, response}) => {
+			if (request.headers.accept?.includes('text/html') === true)
+				sendResponse(response, 200, 'text/html; charset=utf-8', renderPage(getPageState()), PAGE_HEADERS);
+			else sendResponse(response, 200, TEXT_TYPE, indexText(report()), {vary: 'accept'});
+		}),
+		route('/v1/events', ['GET'], ({response, signal}) =>
+			eventStreams.serve(response, {sections: () => renderSections(getPageState()), signal}),
+		),
+		route('/v1/status', GET, ({response, transport}) => {
 			onStatusRequest?.();
-			return toJsonText(transport === 'socket' ? report() : toPublicReport(report()));
-		},
-	},
-	{
-		kind: 'query',
-		path: '/metrics',
-		transports: PUBLIC,
-		contentType: METRICS_TYPE,
-		query: async () => {
+			sendJson(response, 200, transport === 'socket' ? report() : toPublicReport(report()));
+		}),
+		route('/metrics', GET, async ({response}) => {
 			onStatusRequest?.();
-			return metrics();
-		},
-	},
-];
+			sendResponse(response, 200, METRICS_TYPE, await metrics());
+		}),
+	];
+};
 
 /** The endpoints that only format this node's state. */
 const createLocalService = ({report, contacts, snapshots}: RouteHandlers): Service<'local'> => ({
@@ -187,9 +110,6 @@ const createLocalService = ({report, contacts, snapshots}: RouteHandlers): Servi
 	},
 });
 
-/** A handler of any endpoint. `Services` has checked its real signature against the table. */
-type BoundHandler = <Result>(...args: unknown[]) => Promise<Result>;
-
 const bindHandler = (services: Services, handler: string): BoundHandler => {
 	const [name, method] = handler.split('.') as [keyof Services, string];
 	const service = services[name] as Readonly<Record<string, BoundHandler>>;
@@ -197,53 +117,34 @@ const bindHandler = (services: Services, handler: string): BoundHandler => {
 };
 
 /** Only root can open the control socket. */
-const controlRoute = (path: string, endpoint: ControlEndpoint, services: Services): Route => {
-	const {kind, isText, request, maxBodyBytes = CONTROL_BODY_BYTES} = endpoint;
-	const call = bindHandler(services, endpoint.handler);
-	const base: RouteBase = {path, transports: ['socket']};
-	if (kind === 'query')
-		return isText
-			? {...base, kind, contentType: TEXT_TYPE, query: call}
-			: {...base, kind, contentType: JSON_TYPE, query: async () => toJsonText(await call())};
-	const run = async (body: unknown, context: ControlContext): Promise<ControlResult> => {
-		if (request === undefined) return call(context);
-		const decoded = decodeValue(body, request);
-		if (decoded.ok) return call(decoded.value, context);
-		throw new HekafsError('HEKAFS_USAGE', `invalid request: ${decoded.problem}`, {
-			remedy: 'Use the hfs_config of the same version as hekafsd.',
-		});
-	};
-	return {...base, kind: 'operation', maxBodyBytes, run};
-};
-
-const peerRoute = (path: string, endpoint: PeerEndpoint, services: Services): Route => {
-	const {kind = 'peer', request} = endpoint;
-	const call = bindHandler(services, endpoint.handler);
-	const base = {...endpoint, path, transports: ['tls']} as const;
-	const parse = (body: Uint8Array): object => {
-		if (request === undefined) return {};
-		const decoded = decodeJson(body, request, endpoint.maxBodyBytes?.members ?? PEER_MAX_BODY_BYTES);
-		if (decoded.ok) return decoded.value;
-		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`, {
-			remedy: 'Run the same version of HekaFS on all nodes.',
-		});
-	};
-	switch (kind) {
-		case 'peer':
-			return {...base, kind, handle: async (body, {from, signal}) => call({...parse(body), from}, {signal})};
-		case 'download':
-			return {...base, kind, handle: async (body, send, signal) => call(parse(body), send, signal)};
-		case 'enrollment':
-			return {...base, kind, handle: async (body, certificate) => call(parse(body), certificate)};
-	}
-};
+const controlRoute = (path: string, endpoint: ControlEndpoint, call: BoundHandler): Route => ({
+	path,
+	transports: ['socket'],
+	methods: endpoint.kind === 'query' ? GET : ['POST'],
+	async handle(exchange) {
+		if (endpoint.kind !== 'query') await handleOperation(endpoint, call, exchange);
+		else if (endpoint.isText) sendResponse(exchange.response, 200, TEXT_TYPE, await call());
+		else sendJson(exchange.response, 200, await call());
+	},
+});
 
 /** Builds the route table. Each path appears once. */
-export const buildRouteTable = (handlers: RouteHandlers): readonly Route[] => {
+export const buildRouteTable = (
+	handlers: RouteHandlers,
+	authentication: Authentication,
+): readonly Route[] => {
 	const services = {...handlers, local: createLocalService(handlers)};
-	return [
-		...statusRoutes(handlers),
-		...Object.entries(PEER_ENDPOINTS).map(([path, endpoint]) => peerRoute(path, endpoint, services)),
-		...Object.entries(CONTROL_ENDPOINTS).map(([path, endpoint]) => controlRoute(path, endpoint, services)),
-	];
+	const peerRoutes = Object.entries(PEER_ENDPOINTS).map(([path, endpoint]): Route => {
+		const call = bindHandler(services, endpoint.handler);
+		return {
+			path,
+			transports: ['tls'],
+			methods: ['POST'],
+			handle: async exchange => handlePeerRequest(endpoint, call, exchange, authentication),
+		};
+	});
+	const controlRoutes = Object.entries(CONTROL_ENDPOINTS).map(([path, endpoint]) =>
+		controlRoute(path, endpoint, bindHandler(services, endpoint.handler)),
+	);
+	return [...statusRoutes(handlers), ...peerRoutes, ...controlRoutes];
 };

@@ -14,7 +14,6 @@ import {type AddressInfo, type Socket} from 'node:net';
 import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../../system/errors.ts';
-import {EventStreams} from './page/events.ts';
 import {type Fingerprint} from '../../membership/keyring.ts';
 import {closeOnRevocation} from '../../membership/keys/connection-pool.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
@@ -235,18 +234,12 @@ export const startHttpServer = async (options: HttpServerOptions): Promise<HttpS
 			stopWatching.set(socket, closeOnRevocation(socket, [key], options.credentials));
 		});
 	};
-	const shared = {
-		routes: buildRouteTable(options),
-		credentials: options.credentials,
-		onMember,
-		eventStreams: new EventStreams(),
-		closing: closing.signal,
-	};
-	const tcp = createHardenedServer(createRequestHandler('tcp', shared));
+	const routes = buildRouteTable(options, {credentials: options.credentials, onMember});
+	const tcp = createHardenedServer(createRequestHandler('tcp', routes, closing.signal));
 	const getTcpSocket = acceptTls(tcp, options.credentials, LIMITS.headersTimeout, closing.signal);
 	limitConnections(tcp, memberAddresses, getTcpSocket);
 	tcp.timeout = IDLE_TIMEOUT_MS;
-	const socket = createHardenedServer(createRequestHandler('socket', shared));
+	const socket = createHardenedServer(createRequestHandler('socket', routes, closing.signal));
 	const isPortInUse = options.tcp !== null && !(await listenOnTcp(tcp, options.tcp.host, options.tcp.port));
 	let removeSocket: () => Promise<void>;
 	try {

@@ -16,14 +16,13 @@ import {
 	NODE_A,
 	NODE_B,
 	NODE_C,
-	recordingPeers,
 	SET,
 	startNode,
 	type HttpNode,
 } from '../../../support/http-node.ts';
 import {reservePort} from '../../../support/reserved-port.ts';
 import {memoryCredentials, newKey} from '../../../support/keys.ts';
-import {probePorts, withReachHandler} from '../../../../src/cluster/api/reach.ts';
+import {probePorts, handleReachRequest} from '../../../../src/cluster/api/reach.ts';
 
 const {b: credentials} = await memberCredentials();
 const buildQuery = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}): MemberQuery => ({
@@ -114,12 +113,10 @@ test('probes only the known addresses of the requesting node', async t => {
 		members: () => [{uuid: NODE_B, addresses: ['127.0.0.1'], connected: true}],
 		listAddresses: (uuid: string) => (uuid === NODE_B ? ['127.0.0.1'] : []),
 	};
-	const peers = withReachHandler(recordingPeers([]), known);
-	const context = {signal: new AbortController().signal};
-	const answer = await peers.reach({from: NODE_B, ports: [node.port]}, context);
+	const answer = await handleReachRequest({from: NODE_B, ports: [node.port]}, known);
 	t.deepEqual(answer.ports, [{port: node.port, result: 'open', problem: '', ip: '127.0.0.1'}]);
 	t.deepEqual([answer.called, answer.addresses], ['127.0.0.1', [{uuid: NODE_B, address: '127.0.0.1'}]]);
-	await t.throwsAsync(async () => peers.reach({from: NODE_C, ports: [node.port]}, context), {
+	await t.throwsAsync(async () => handleReachRequest({from: NODE_C, ports: [node.port]}, known), {
 		code: 'HEKAFS_REFUSED',
 	});
 });

@@ -113,7 +113,6 @@ test("passes on a peer's error with code, message and remedy, without control ch
 			adopt: async () =>
 				Promise.reject(new HekafsError('HEKAFS_BUSY', 'a change is \u001b[31munder way', {remedy: 'Wait.'})),
 			locks: async () => Promise.resolve({}),
-			reach: async () => Promise.reject(new Error('unexpected call')),
 		},
 	});
 	const error = await t.throwsAsync(post(node.port), {instanceOf: HekafsError, code: 'HEKAFS_BUSY'});
