@@ -219,7 +219,7 @@ const limitConnections = (
 
 /**
  * Starts listening on TCP and on the control socket. If the TCP port is in use, binding is retried in the background.
- * @throws HekafsError HEKAFS_ALREADY_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_USAGE
+ * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_USAGE, or as `listenOnUnixSocket`.
  */
 export const startHttpServer = async (options: HttpServerOptions): Promise<HttpServer> => {
 	const closing = new AbortController();
