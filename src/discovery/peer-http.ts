@@ -30,7 +30,6 @@ export interface PeerPollOptions {
 	/** Default: a new connection for each request. */
 	readonly pool?: ConnectionPool | undefined;
 	readonly timeoutMs?: number | undefined;
-	readonly maxBytes?: number | undefined;
 	readonly signal: AbortSignal;
 }
 
@@ -46,11 +45,8 @@ export interface PollTarget {
  * @returns Undefined if the peer rejects this node's key.
  * @throws Error for any other response that is not a report.
  */
-const requestReport = async (
-	connection: TlsConnection,
-	maxBytes: number,
-): Promise<StatusReport | undefined> => {
-	const {status, body} = await connection.post(PEER_STATUS_PATH, {}, maxBytes);
+const requestReport = async (connection: TlsConnection): Promise<StatusReport | undefined> => {
+	const {status, body} = await connection.post(PEER_STATUS_PATH, {}, MAX_REPORT_BYTES);
 	if (status === 401) return undefined;
 	if (status !== 200) throw new Error(`unexpected HTTP status ${status}`);
 	const read = parseReport(body);
@@ -61,7 +57,7 @@ const requestReport = async (
 /** Requests a report at one address. A report is returned only if it came from a valid key of that node. Never rejects. */
 export const pollAddress = async (
 	peer: {readonly uuid: NodeUuid; readonly address: string; readonly port: number},
-	{credentials, pool, timeoutMs = POLL_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: PeerPollOptions,
+	{credentials, pool, timeoutMs = POLL_TIMEOUT_MS, signal}: PeerPollOptions,
 ): Promise<PeerAnswer> => {
 	const {uuid, address, port} = peer;
 	const endpoint = formatHostPort(address, port);
@@ -71,7 +67,6 @@ export const pollAddress = async (
 		address,
 		...(other && {other}),
 	});
-	const started = realClock.now();
 	const abortController = new AbortController();
 	const unlink = abortWith(signal, abortController);
 	let timedOut = false as boolean;
@@ -94,7 +89,7 @@ export const pollAddress = async (
 		if (owner === undefined) return syncKeyring(connection, credentials, 'chain');
 		if (owner !== uuid) return invalid(`expected node ${uuid}, but the key belongs to node ${owner}`, owner);
 		const sentMs = monotonicMs();
-		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
+		const report = await requestReport(connection).catch((error: unknown) => {
 			requestError = error;
 			throw error;
 		});
@@ -107,7 +102,7 @@ export const pollAddress = async (
 		// Erring towards the peer prevents two servers from each preferring its own clock.
 		const agreedSinceMs = agreedForMs == null ? undefined : sentMs - agreedForMs - 1;
 		const clock = {minMs: peerMs - atMs, maxMs: peerMs + 1 - sentMs, atMs, agreedSinceMs};
-		return {kind: 'report', report, address, elapsedMs: Math.round(realClock.now() - started), clock};
+		return {kind: 'report', report, address, clock};
 	};
 	try {
 		let answer = await send(attempt);

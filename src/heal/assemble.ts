@@ -61,7 +61,6 @@ export const createOverlayControl = (
 	longestRunningMs: () => getOverlay()?.stats().longestRunningMs ?? 0,
 	checkLocks: async () => (await getOverlay()?.ensureLocks('checked')) ?? true,
 	reclaimLocks: async () => (await getOverlay()?.ensureLocks('known')) ?? true,
-	detach: () => getOverlay()?.detach(),
 	prepareGeneration: async () => getOverlay()?.prepareGeneration(),
 	expect: wanted => getOverlay()?.expectSwitch(wanted),
 	serveMirror: () => getMirror()?.serve(),

@@ -464,26 +464,21 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	readonly removeHiddenLinks = removeHiddenLinks;
 
-	async countHeals(
-		set: ServerSet,
-		wanted?: ReadonlySet<NodeUuid>,
-		under: ServerSet = set,
-	): Promise<HealSummary> {
+	async countHeals(set: ServerSet): Promise<HealSummary> {
 		const reachable = await this.reachable(set);
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
 		// still use this replica as its heal source.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};
-		const only = new Set([...reachable].filter(uuid => wanted?.has(uuid) ?? true));
-		if (only.size === 0)
+		if (reachable.size === 0)
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'cannot count pending heals: no brick is reachable');
 		const {pending, splitBrain, bricks} = await countHeals({
-			volfile: countingVolfile({set, under, addressOf: this.reachedAddressOf, only, tls: this.tls}),
+			volfile: countingVolfile({set, addressOf: this.reachedAddressOf, only: reachable, tls: this.tls}),
 			tmpDirectory: this.#options.runDirectory,
 		});
 		if (pending === null || splitBrain === null)
 			throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'cannot count pending heals: no brick returned a count');
 		const connected = bricks.filter(brick => brick.connected).length;
-		return {pending, splitBrain, unreachable: (wanted?.size ?? set.servers.length) - connected};
+		return {pending, splitBrain, unreachable: set.servers.length - connected};
 	}
 
 	#brickOptions(set: ServerSet, directory: string): BrickOptions {

@@ -155,12 +155,8 @@ export interface BrickPort {
 	hasDirtyEntries(directory: string): Promise<boolean>;
 	/** Removes the links that heals have left outside the brick's tree. Returns whether its link counts are right now. */
 	removeHiddenLinks(directory: string, filesystemId: string, isHealed?: boolean): Promise<boolean>;
-	/**
-	 * Counts pending heals and entries in split brain.
-	 * @param only Restricts the count to these servers. Default: the whole set.
-	 * @param under See `startSelfHeal`.
-	 */
-	countHeals(set: ServerSet, only?: ReadonlySet<NodeUuid>, under?: ServerSet): Promise<HealSummary>;
+	/** Counts pending heals and entries in split brain. */
+	countHeals(set: ServerSet): Promise<HealSummary>;
 }
 
 /** Fills a joining server's brick with a copy of another brick (ADR-0094). Without a copy, self-heal fills it. */
@@ -226,7 +222,6 @@ export interface OverlayControl {
 	 * @returns Whether all bricks now hold them.
 	 */
 	reclaimLocks(): Promise<boolean>;
-	detach(): void;
 	/** Starts the next generation's thread ahead of a change of the server set. Resolves when the thread is ready. */
 	prepareGeneration(): Promise<void>;
 	/** Starts the next generation's thread while writers wait for it (`wanted`), and stops it otherwise. */

@@ -23,7 +23,6 @@ export type PeerAnswer =
 			readonly report: StatusReport;
 			/** The address at which the member answered. */
 			readonly address: string;
-			readonly elapsedMs: number;
 			readonly clock?: ClockSample;
 	  }
 	/** No address responded in time: the node may be down, partitioned, or not running hekafsd. */

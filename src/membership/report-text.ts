@@ -1,6 +1,6 @@
 /** Renders the sentinel files from the status report, one item per line for shell scripts. Pure. */
 import {formatReason, type Reason} from './reason.ts';
-import {type Member, toPublicReport, type StatusReport} from './report.ts';
+import {toPublicReport, type StatusReport} from './report.ts';
 
 const joinLines = (rows: readonly string[]): string => rows.map(row => `${row}\n`).join('');
 
@@ -57,33 +57,3 @@ export const renderSentinels = (report: StatusReport): Readonly<Record<string, s
 			: [`pending ${report.heals.pending}`, `split-brain ${report.heals.splitBrain}`],
 	),
 });
-
-/**
- * Describes the state of a server's brick. The local brick may be running although the mount is not connected to it.
- */
-export const describeBrickState = (
-	{node, brick}: Pick<StatusReport, 'node' | 'brick'>,
-	{uuid, up}: StatusReport['servers'][number],
-): 'up' | 'down' | 'running, unreachable' =>
-	up ? 'up' : uuid === node.uuid && brick?.running === true ? 'running, unreachable' : 'down';
-
-/**
- * Describes glusterd's connection to a member. glusterd takes minutes to detect a partition, so its view may be stale.
- */
-export const describeConnection = ({connected, answers, joined}: Member): string =>
-	connected
-		? answers === false && joined !== false
-			? 'connected (may be stale)'
-			: 'connected'
-		: 'disconnected';
-
-/**
- * Returns the qualifier that follows the number of pending heals while a server is down; empty if all are up. The heals
- * for that server can be counted only after it returns, and until then GlusterFS does not heal among the other servers
- * either (findings/gluster-heals-wait-for-all-bricks.sh).
- */
-export const describeHealScope = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
-	if (servers.every(({up}) => up)) return '';
-	const until = heals?.pending === 0 ? '' : ', until all are up or retired';
-	return ` among the servers that are up${until}`;
-};

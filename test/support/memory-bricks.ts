@@ -202,11 +202,8 @@ export interface BlameCounts {
 }
 
 /** Counts pending heals as glfsheal does. */
-export const countBlame = (
-	client: ReplicaClient,
-	set: ServerSet,
-	only: ReadonlySet<NodeUuid> = new Set(set.servers.map(s => s.uuid)),
-): BlameCounts => {
+export const countBlame = (client: ReplicaClient, set: ServerSet): BlameCounts => {
+	const only = new Set(set.servers.map(s => s.uuid));
 	const connectedBricks = client.connectedBricks().filter(l => only.has(l.uuid));
 	if (connectedBricks.length === 0) throw new NotConnected('no brick could count pending heals');
 	const pending = new Set<string>();

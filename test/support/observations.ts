@@ -14,7 +14,7 @@ export const makePeerResponse = (
 	n: number,
 	set: ServerSet | null,
 	changes: Partial<StatusReport> = {},
-): PeerAnswer => ({kind: 'report', report: makeNodeReport(n, set, changes), address: `h${n}`, elapsedMs: 1});
+): PeerAnswer => ({kind: 'report', report: makeNodeReport(n, set, changes), address: `h${n}`});
 export const UNRESPONSIVE: PeerAnswer = {kind: 'silent', problem: 'connection refused'};
 
 /** Builds the state file of node n for a set. */

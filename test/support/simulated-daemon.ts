@@ -109,7 +109,6 @@ export class SimulatedDaemon {
 				longestRunningMs: () => 0,
 				checkLocks: async () => Promise.resolve(true),
 				reclaimLocks: async () => Promise.resolve(true),
-				detach: () => (this.overlay = undefined),
 				prepareGeneration: async () => Promise.resolve(),
 				expect: () => env.changed(),
 				serveMirror: () => undefined,
@@ -352,5 +351,4 @@ export const statusResponse = (daemon: SimulatedDaemon): PeerAnswer => ({
 	kind: 'report',
 	report: daemon.report(),
 	address: serverOf(daemon.machine.number).address,
-	elapsedMs: 1,
 });

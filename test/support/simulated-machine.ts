@@ -180,8 +180,7 @@ export class SimulatedMachine {
 			hasDirtyEntries: async () => Promise.resolve(false),
 			removeHiddenLinks: async () => Promise.resolve(true),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			countHeals: async (set, only, under): Promise<HealSummary> =>
-				countBlame(client(set, this.uuid, under), set, only),
+			countHeals: async (set): Promise<HealSummary> => countBlame(client(set, this.uuid), set),
 		};
 	}
 

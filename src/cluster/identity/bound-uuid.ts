@@ -5,8 +5,7 @@ import {type NodeState} from '../../membership/node-state.ts';
 
 /**
  * Returns the owner of the node's brick or, on a client, of its valid key.
- * @returns Undefined if the node belongs to no filesystem or was removed, and so may take glusterd's UUID. Also for a
- *   brick of version 0.2.0, whose state file names no owner.
+ * @returns Undefined if the node belongs to no filesystem or was removed, and so may take glusterd's UUID.
  */
 export const findBoundUuid = (
 	state: NodeState | null | undefined,

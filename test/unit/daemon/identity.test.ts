@@ -33,16 +33,11 @@ const createSources = (t: ExecutionContext, glusterd: number) => {
 	return {backend: {kind: 'gluster'}, glusterdDir: directory, state: directory} as const;
 };
 
-test('a brick of version 0.2.0 belongs to a server of its set, and a state without a brick to any node', async t => {
-	const determine = async (glusterd: number, stored: NodeState): Promise<string> => {
-		const sources = createSources(t, glusterd);
-		const store = new NodeStateStore(sources.state);
-		await store.write(stored);
-		return determineNodeUuid(sources, store);
-	};
-	t.is(await determine(1, state), uuidOf(1));
-	await t.throwsAsync(determine(3, state), {message: /holds a brick of another node/});
-	t.is(await determine(3, {...state, brick: null}), uuidOf(3));
+test("a node without a brick or a key takes glusterd's UUID", async t => {
+	const sources = createSources(t, 3);
+	const store = new NodeStateStore(sources.state);
+	await store.write({...state, brick: null, node: uuidOf(1)});
+	t.is(await determineNodeUuid(sources, store), uuidOf(3));
 });
 
 test('the owner of a brick retains its UUID when glusterd has another', async t => {

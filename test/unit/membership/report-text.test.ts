@@ -1,11 +1,5 @@
 import test from 'ava';
-import {
-	describeBrickState,
-	describeConnection,
-	describeHealScope,
-	detailReasons,
-	renderSentinels,
-} from '../../../src/membership/report-text.ts';
+import {detailReasons, renderSentinels} from '../../../src/membership/report-text.ts';
 import {parseReport} from '../../../src/membership/report.ts';
 import {makeNodeReport, setOf, uuidOf} from '../../support/sets.ts';
 
@@ -44,31 +38,6 @@ test('renders placeholders for an unknown epoch and heal count', t => {
 	t.is(texts['epoch'], '0\n');
 	t.is(texts['heals'], 'unknown\n');
 	t.deepEqual(JSON.parse(texts['status']!), makeNodeReport(1, null, {heals: null}));
-});
-
-test("marks glusterd's connection state as possibly stale for an unresponsive member", t => {
-	const member = {uuid: uuidOf(2), addresses: ['h2']};
-	t.is(describeConnection({...member, connected: true}), 'connected');
-	t.is(describeConnection({...member, connected: true, answers: true}), 'connected');
-	t.is(describeConnection({...member, connected: true, answers: false}), 'connected (may be stale)');
-	t.is(describeConnection({...member, connected: false, answers: false}), 'disconnected');
-});
-
-test('reports a brick as running but unreachable only for the local node', t => {
-	const own = {uuid: uuidOf(1), address: 'h1', up: false};
-	const running = makeNodeReport(1, set);
-	t.is(describeBrickState(running, {...own, up: true}), 'up');
-	t.is(describeBrickState(running, own), 'running, unreachable');
-	t.is(describeBrickState(running, {...own, uuid: uuidOf(2)}), 'down');
-	t.is(describeBrickState(makeNodeReport(1, set, {brick: null}), own), 'down');
-});
-
-test('qualifies the heal count while a server is down', t => {
-	const among = (up: boolean, pending: number): string =>
-		describeHealScope({servers: [{uuid: uuidOf(1), address: 'h1', up}], heals: {pending, splitBrain: 0}});
-	t.is(among(true, 2), '');
-	t.is(among(false, 0), ' among the servers that are up');
-	t.is(among(false, 2), ' among the servers that are up, until all are up or retired');
 });
 
 test('names the largest files to root, listable ones to local users, and none in the public report', t => {
