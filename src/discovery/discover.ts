@@ -14,8 +14,8 @@ import {
 	innermostMessage,
 	type PollTarget,
 } from './peer-http.ts';
-import {parsePeerStatus, PEER_STATUS_ARGUMENTS, type ProgramOutput} from './peer-status.ts';
-import {type PeerNames, withRecordedName} from './peer-names.ts';
+import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from './peer-status.ts';
+import {run} from '../system/subprocess/command.ts';
 
 const debug = createDebug('hekafs:discovery');
 
@@ -30,12 +30,6 @@ const TIMEOUT_PER_NODE_MS = 200;
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
 	readonly credentials: Credentials;
-	/** Runs a subprocess; rejects if it is missing or times out (`subprocess/command.ts`). */
-	readonly run: (
-		program: string,
-		args: readonly string[],
-		options: {readonly timeoutMs: number; readonly signal: AbortSignal},
-	) => Promise<ProgramOutput>;
 	/** Port of the other nodes' hekafsd. */
 	readonly port: number;
 	/** Nodes to poll even if glusterd does not list them: the known config servers. */
@@ -52,50 +46,46 @@ export interface DiscoverOptions {
 	 */
 	readonly isSufficient?: ((answers: ReadonlyMap<NodeUuid, PeerAnswer>) => boolean) | undefined;
 	readonly pool?: PeerPollOptions['pool'];
-	/** Why glusterd's peers must be ignored; undefined if they apply. */
-	readonly glusterdProblem?: string | undefined;
-	/** The name to list first for each member. */
-	readonly names?: PeerNames;
 	/** Replaces `pollPeer` in tests. */
 	readonly poll?: ((peer: PollTarget, options: PeerPollOptions) => Promise<PeerAnswer>) | undefined;
 }
 
-export interface DiscoveryResult {
+/** The peers that glusterd lists. */
+export interface PeerList {
 	/** The other nodes; null if they are unknown, in which case `problem` says why. */
 	readonly members: readonly Member[] | null;
 	readonly problem: string | undefined;
 	/** Peers whose UUID glusterd doesn't know yet. */
 	readonly unidentified: readonly string[];
+}
+
+export interface DiscoveryResult extends PeerList {
 	/** All candidates for polling: the members and the known config servers. */
 	readonly others: readonly NodeUuid[];
 	/** One result for each polled node, unless `isSufficient` has ended the round before it. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 }
 
-/** Cache of parse results, because the discovery loop reuses one output for many rounds. */
-const parseCache = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>>();
+/** Creates the result for peers that cannot be listed. */
+export const unknownPeers = (problem: string): PeerList => ({members: null, problem, unidentified: []});
 
 /** Lists the other nodes with `gluster peer status`. Never rejects; a failure is returned in `problem`. */
 export const findMembers = async (
-	{
-		run,
-		self,
-		glusterdProblem,
-		names = {},
-	}: Pick<DiscoverOptions, 'names' | 'run' | 'self' | 'glusterdProblem'>,
+	self: NodeUuid,
 	signal: AbortSignal,
-): Promise<Omit<DiscoveryResult, 'answers' | 'others'>> => {
-	const unknown = (problem: string) => ({members: null, problem, unidentified: []});
-	if (glusterdProblem !== undefined) return unknown(glusterdProblem);
+	runProgram = run,
+): Promise<PeerList> => {
 	try {
-		const output = await run('gluster', PEER_STATUS_ARGUMENTS, {timeoutMs: PEER_STATUS_TIMEOUT_MS, signal});
-		const status = parseCache.get(output) ?? parsePeerStatus(output);
-		parseCache.set(output, status);
-		if (status.kind === 'problem') return unknown(status.problem);
-		const members = status.members.filter(m => m.uuid !== self).map(m => withRecordedName(m, names));
-		return {members, problem: undefined, unidentified: status.unidentified};
+		const options = {timeoutMs: PEER_STATUS_TIMEOUT_MS, signal};
+		const status = parsePeerStatus(await runProgram('gluster', PEER_STATUS_ARGUMENTS, options));
+		if (status.kind === 'problem') return unknownPeers(status.problem);
+		return {
+			members: status.members.filter(m => m.uuid !== self),
+			problem: undefined,
+			unidentified: status.unidentified,
+		};
 	} catch (error) {
-		return unknown(innermostMessage(error));
+		return unknownPeers(innermostMessage(error));
 	}
 };
 
@@ -122,13 +112,13 @@ const collectTargets = (
 	);
 };
 
-/** Finds the other nodes and polls them in parallel, each with its own deadline. Never rejects. */
+/** Polls the other nodes in parallel, each with its own deadline. Never rejects. */
 export const discover = async (
+	membership: PeerList,
 	options: DiscoverOptions,
-	{signal}: {readonly signal: AbortSignal},
+	signal: AbortSignal,
 ): Promise<DiscoveryResult> => {
 	const {poll = pollPeer, selectTargets, credentials, pool, isPeriodic = false, isSufficient} = options;
-	const membership = await findMembers(options, signal);
 	const listed = membership.members?.length === 0 ? options.fallbackTargets : membership.members;
 	const known = collectTargets(listed ?? [], options);
 	const others = known.map(({uuid}) => uuid);

@@ -12,10 +12,10 @@ import {
 	type DiscoveryResult,
 	findMembers,
 	withAssignedAddress,
+	type PeerList,
+	unknownPeers,
 } from './discover.ts';
-import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {selectPollTargets} from './poll-targets.ts';
-import {run} from '../system/subprocess/command.ts';
 import {areHealthy, type ClusterView, collectReportedSets} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {
@@ -91,8 +91,6 @@ const readPeersMtime = async (glusterdDirectory: string): Promise<number | undef
 		() => undefined,
 	);
 
-type Output = Awaited<ReturnType<typeof run>>;
-
 /** Polls the other nodes in the background and maintains the cluster view. */
 export class DiscoveryLoop {
 	readonly #options: DiscoveryLoopOptions;
@@ -121,7 +119,7 @@ export class DiscoveryLoop {
 	/** Whether the loop is waiting for its next round at the rate of the steady state. */
 	#isSlowed = false;
 	#peerStatus:
-		| {readonly atMs: number; readonly changedMs: number | undefined; readonly output: Promise<Output>}
+		| {readonly atMs: number; readonly changedMs: number | undefined; readonly list: Promise<PeerList>}
 		| undefined;
 
 	constructor(options: DiscoveryLoopOptions) {
@@ -224,7 +222,7 @@ export class DiscoveryLoop {
 	async listPeers(): Promise<readonly NodeUuid[]> {
 		const lost = this.#options.glusterdProblem();
 		if (lost !== undefined) throw new HekafsError('HEKAFS_PROGRAM_FAILED', lost.text, {remedy: lost.remedy});
-		const {members, problem} = await findMembers({run, self: this.#options.self}, this.#abort.signal);
+		const {members, problem} = await findMembers(this.#options.self, this.#abort.signal);
 		if (members !== null) return members.map(({uuid}) => uuid);
 		const {text, remedy} = reasonFor.membersUnknown(problem ?? '');
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', text, {remedy});
@@ -417,23 +415,21 @@ export class DiscoveryLoop {
 		const notJoined = this.#options.notJoined();
 		const keyringBefore = credentials.keyring;
 		const glusterdProblem = this.#options.glusterdProblem()?.text;
+		const listed = glusterdProblem === undefined ? await this.#listMembers() : unknownPeers(glusterdProblem);
 		const result = await discover(
+			listed,
 			{
 				self,
 				credentials,
 				port: peerPort,
 				...round,
-				names: this.#nameStore.names,
-				glusterdProblem,
 				fallbackTargets: this.#listFallbackTargets(),
 				extraTargets: [
 					...(glusterdProblem === undefined ? [] : this.#members),
 					...servers().map(({uuid, address}) => ({uuid, addresses: [address]})),
 				],
-				run: async (program, args, options) =>
-					args === PEER_STATUS_ARGUMENTS ? this.#runPeerStatus(options) : run(program, args, options),
 			},
-			{signal: this.#abort.signal},
+			this.#abort.signal,
 		);
 		const discovery: DiscoveryResult = {
 			...result,
@@ -486,8 +482,8 @@ export class DiscoveryLoop {
 		this.#nameStore.record(collectNames(members.filter(({uuid}) => this.#hasJoined(uuid))));
 	}
 
-	/** Runs `gluster peer status` or returns its cached output. Failures are not cached. */
-	async #runPeerStatus(options: Parameters<typeof run>[2]): Promise<Output> {
+	/** Runs `findMembers` or takes its cached result, and puts the recorded names first. Failures are not cached. */
+	async #listMembers(): Promise<PeerList> {
 		const now = this.#options.now();
 		const changedMs = await readPeersMtime(this.#options.glusterdDirectory);
 		const cached = this.#peerStatus;
@@ -498,14 +494,12 @@ export class DiscoveryLoop {
 			now - cached.atMs >
 				(isKnown && this.#isSteady ? STEADY_MEMBERS_MS : this.#options.scaleInterval(MEMBERS_MS));
 		if (isStale)
-			this.#peerStatus = {atMs: now, changedMs, output: run('gluster', PEER_STATUS_ARGUMENTS, options)};
-		try {
-			const output = await this.#peerStatus!.output;
-			if (output.exitCode !== 0) this.#peerStatus = undefined;
-			return output;
-		} catch (error) {
-			this.#peerStatus = undefined;
-			throw error;
-		}
+			this.#peerStatus = {atMs: now, changedMs, list: findMembers(this.#options.self, this.#abort.signal)};
+		const list = await this.#peerStatus!.list;
+		if (list.members === null) this.#peerStatus = undefined;
+		return {
+			...list,
+			members: list.members?.map(each => withRecordedName(each, this.#nameStore.names)) ?? null,
+		};
 	}
 }
