@@ -24,7 +24,7 @@ import {type DaemonConfig, readSettings, formatSettings} from './settings/config
 import {waitForStopSignal} from '../system/util/until-signal.ts';
 import {CrashTakeover} from './takeover.ts';
 import {startDaemon} from './lifecycle.ts';
-import {createStderrLogger, flushLog, writeToStderr} from './log-line.ts';
+import {log, flushLog, writeToStderr} from './log-line.ts';
 import {setProcessName} from './process-name.ts';
 import {mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
@@ -36,7 +36,7 @@ import {realClock, startInterval, unrefClock} from '../system/util/wait.ts';
  * Checks for root and /dev/fuse before anything is changed.
  * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_NO_FUSE
  */
-const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
+const checkEnvironment = (): void => {
 	if (process.geteuid?.() !== 0) {
 		throw new HekafsError(
 			'HEKAFS_NOT_ROOT',
@@ -47,9 +47,9 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 		);
 	}
 	try {
-		accessSync(fuseDevice, constants.R_OK | constants.W_OK);
+		accessSync('/dev/fuse', constants.R_OK | constants.W_OK);
 	} catch (error) {
-		throw new HekafsError('HEKAFS_NO_FUSE', `cannot open ${fuseDevice}`, {
+		throw new HekafsError('HEKAFS_NO_FUSE', 'cannot open /dev/fuse', {
 			cause: error,
 			remedy:
 				'Load the kernel module with: modprobe fuse. In a container, pass the device in (--device /dev/fuse --cap-add SYS_ADMIN).',
@@ -57,49 +57,30 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 	}
 };
 
+let hasNotifyFailed = false;
+
 /**
- * Notifies the service manager with the protocol of sd_notify(3): datagrams of `NAME=value` lines to NOTIFY_SOCKET,
- * and a keep-alive twice per WATCHDOG_USEC. Does nothing without these variables.
+ * Sends `NAME=value` lines to the service manager, if there is one (sd_notify(3)). A failure is logged once per outage,
+ * because missing keep-alives may cause a harmful restart.
  */
-interface ServiceManager {
-	/** Starts sending keep-alives. */
-	startKeepAlive(): void;
-	/** Reports that the overlay is mounted. */
-	ready(status: string): void;
-	/** Reports that hekafsd is stopping. */
-	stopping(): void;
-}
+const notifyServiceManager = (...lines: readonly string[]): void => {
+	const socket = process.env['NOTIFY_SOCKET'] ?? '';
+	if (socket === '') return;
+	const sent = sendDatagram(socket, lines.join('\n'));
+	if (sent < 0 && !hasNotifyFailed)
+		writeToStderr(`hekafsd: cannot notify the service manager at ${socket}: errno ${-sent}\n`);
+	hasNotifyFailed = sent < 0;
+};
 
-const noop = (): void => undefined;
-
-/** A send failure is logged once per outage, because missing keep-alives may cause a harmful restart. */
-const connectServiceManager = (
-	environment: NodeJS.ProcessEnv,
-	log: (text: string) => void,
-): ServiceManager => {
-	const socket = environment['NOTIFY_SOCKET'] ?? '';
-	if (socket === '') return {startKeepAlive: noop, ready: noop, stopping: noop};
-	let failed = false;
-	const notify = (...lines: readonly string[]): void => {
-		const sent = sendDatagram(socket, lines.join('\n'));
-		if (sent < 0 && !failed) log(`cannot notify the service manager at ${socket}: errno ${-sent}`);
-		failed = sent < 0;
-	};
-	const startKeepAlive = (): void => {
-		const limitUs = Number(environment['WATCHDOG_USEC']);
-		// The variable may have been inherited from a supervised parent.
-		const isForThisProcess = [undefined, '', String(process.pid)].includes(environment['WATCHDOG_PID']);
-		if (!isForThisProcess || !Number.isFinite(limitUs) || limitUs <= 0) return;
-		const keepAlive = (): void => notify('WATCHDOG=1');
-		keepAlive();
-		startInterval(unrefClock, limitUs / 1000 / 2, keepAlive);
-	};
-	return {
-		startKeepAlive,
-		ready: status => notify('READY=1', `STATUS=${status}`, `MAINPID=${process.pid}`),
-		// Keep-alives continue: a hung shutdown is ended by hekafsd's own deadline, or by TimeoutStopSec.
-		stopping: () => notify('STOPPING=1'),
-	};
+/** Sends a keep-alive twice per WATCHDOG_USEC, if that is set. */
+const startKeepAlive = (): void => {
+	const limitUs = Number(process.env['WATCHDOG_USEC']);
+	// The variable may have been inherited from a supervised parent.
+	const isForThisProcess = [undefined, '', String(process.pid)].includes(process.env['WATCHDOG_PID']);
+	if (!isForThisProcess || !Number.isFinite(limitUs) || limitUs <= 0) return;
+	const keepAlive = (): void => notifyServiceManager('WATCHDOG=1');
+	keepAlive();
+	startInterval(unrefClock, limitUs / 1000 / 2, keepAlive);
 };
 
 /** Messages of the child to its parent, over the IPC channel. */
@@ -127,11 +108,11 @@ const daemonize = async (
 	sameGroup: boolean,
 ): Promise<number> => {
 	mkdirSync(logDirectory, {recursive: true, mode: 0o750});
-	const log = openSync(path.join(logDirectory, 'hekafsd.log'), 'a', 0o640);
+	const output = openSync(path.join(logDirectory, 'hekafsd.log'), 'a', 0o640);
 	const child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...args], {
 		detached: !sameGroup,
 		env: {...process.env, [DAEMONIZED]: '1'},
-		stdio: ['ignore', log, log, 'ipc'],
+		stdio: ['ignore', output, output, 'ipc'],
 	});
 	return new Promise(resolve => {
 		child.on('message', message => {
@@ -157,6 +138,8 @@ const daemonize = async (
 const notifyParent = (message: ChildMessage): void => {
 	if (process.send !== undefined && process.connected) process.send(message, () => undefined);
 };
+
+const noop = (): void => undefined;
 
 const WIDTH = {kind: 15, name: 24};
 
@@ -199,8 +182,6 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	return [...all.map(formatLine('validator')), ...hooks.all.map(formatLine('hook'))].join('');
 };
 
-const log = createStderrLogger(process.env);
-
 const trimMemory = (): void => {
 	compactHeap();
 	trimMalloc();
@@ -235,10 +216,9 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	void signalled.then(() => reloader.stop());
 	setCommandExecutor(launcher.run);
 	setSandboxSpawner(launcher.spawnSandboxed);
-	const manager = connectServiceManager(process.env, problem => writeToStderr(`hekafsd: ${problem}\n`));
 	// After a reload, keep-alives must resume at once: the watchdog has been running since the previous daemon's last
 	// one.
-	if (reloadHandover !== undefined) manager.startKeepAlive();
+	if (reloadHandover !== undefined) startKeepAlive();
 	const onMounted = crashTakeover.startHolder.bind(crashTakeover);
 	let daemon = await startDaemon(config, reloader, onMounted, handover);
 	crashTakeover.startStableTimer();
@@ -246,8 +226,8 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	process.stdout.write(text);
 	notifyParent({kind: 'mounted', text});
 	logRequestTimeouts(config);
-	manager.ready(`mounted at ${config.mountpoint}`);
-	if (reloadHandover === undefined) manager.startKeepAlive();
+	notifyServiceManager('READY=1', `STATUS=mounted at ${config.mountpoint}`, `MAINPID=${process.pid}`);
+	if (reloadHandover === undefined) startKeepAlive();
 	const trimTimer = startInterval(realClock, TRIM_INTERVAL_MS, () => {
 		trimMemory();
 		crashTakeover.ensureHolder();
@@ -269,7 +249,8 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 		exitImmediately(EXIT.ok);
 	}
 	crashTakeover.stop();
-	manager.stopping();
+	// Keep-alives continue: a hung shutdown is ended by hekafsd's own deadline, or by TimeoutStopSec.
+	notifyServiceManager('STOPPING=1');
 	await daemon.stop();
 	cancelKill();
 	if (reason === 'SIGTERM' || reason === 'SIGINT') return EXIT.ok;

@@ -25,7 +25,7 @@ import {type DaemonConfig} from './settings/config.ts';
 import {pollUntil, realClock, sleep} from '../system/util/wait.ts';
 import {determineFamily, determineNodeUuid, watchIdentity} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
-import {createStderrLogger} from './log-line.ts';
+import {log} from './log-line.ts';
 import {Cleanup, stopComponents} from './shutdown.ts';
 import {checkTimeouts} from '../system/times.ts';
 
@@ -69,8 +69,6 @@ const debug = createDebug('hekafs:main');
 
 /** How long a handover waits for operations in progress. New operations queue in the kernel meanwhile. */
 const SUSPEND_TIMEOUT_MS = 3000;
-
-const log = createStderrLogger(process.env);
 
 /** The PID files of the GlusterFS processes that serve other nodes. */
 const serverPidFiles = ({run}: DaemonConfig): readonly string[] =>

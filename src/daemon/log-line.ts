@@ -99,10 +99,8 @@ export const writeToStderr = (text: string): void => stderr.append(text);
 export const flushLog = async (): Promise<void> =>
 	withTimeout(stderr.flush(), FLUSH_TIMEOUT_MS, () => undefined);
 
-/** Creates the logger for messages to admins. It writes to standard error regardless of DEBUG. */
-export const createStderrLogger = (environment: NodeJS.ProcessEnv): ((text: string) => void) => {
-	const bare = isJournal(environment['JOURNAL_STREAM'], fstatSync(STDERR));
-	return text => {
-		writeToStderr(bare ? `${text}\n` : `${new Date().toISOString()} hekafsd: ${text}\n`);
-	};
-};
+const isToJournal = isJournal(process.env['JOURNAL_STREAM'], fstatSync(STDERR));
+
+/** Logs a message for admins. It is written to standard error regardless of DEBUG. */
+export const log = (text: string): void =>
+	writeToStderr(isToJournal ? `${text}\n` : `${new Date().toISOString()} hekafsd: ${text}\n`);

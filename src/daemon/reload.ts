@@ -15,7 +15,7 @@ import {type Launcher} from '../system/subprocess/launcher.ts';
 import {retry} from '../system/util/wait.ts';
 import {type CrashTakeover} from './takeover.ts';
 import {type Daemon, type DaemonHandover} from './lifecycle.ts';
-import {createStderrLogger, flushLog} from './log-line.ts';
+import {log, flushLog} from './log-line.ts';
 import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
 
 /** Longer than a start takes on a busy machine. */
@@ -135,9 +135,7 @@ export class DaemonReloader implements Reloader {
 			});
 			return true;
 		} catch (error) {
-			createStderrLogger(process.env)(
-				`cannot hand open files over to the next hekafsd: ${describeError(error)}`,
-			);
+			log(`cannot hand open files over to the next hekafsd: ${describeError(error)}`);
 			return false;
 		}
 	}
@@ -149,7 +147,7 @@ export class DaemonReloader implements Reloader {
 		// A signal arrived meanwhile. The mount is no longer served, and the shutdown unmounts it.
 		if (this.#isStopping) return;
 		process.umask(this.#options.launcher.umask);
-		createStderrLogger(process.env)(`cannot re-execute hekafsd: ${reexec()}`);
+		log(`cannot re-execute hekafsd: ${reexec()}`);
 		await flushLog();
 		process.kill(process.pid, 'SIGKILL');
 	}

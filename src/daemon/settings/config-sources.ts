@@ -117,8 +117,6 @@ export interface Setting {
 const listSettableOptions = (program: Command): readonly Option[] =>
 	program.options.filter(option => option.required && option.long !== '--config');
 
-const getKey = (option: Option): string => option.name();
-
 /** Maps `write-wait` to `HEKAFS_WRITE_WAIT`. */
 const toVariableName = (key: string): string =>
 	`${ENVIRONMENT_PREFIX}${key.toUpperCase().replaceAll('-', '_')}`;
@@ -163,7 +161,7 @@ const readFileSettings = (
 	environment: NodeJS.ProcessEnv,
 	problems: string[],
 ): readonly RawSetting[] => {
-	const options = new Map(listSettableOptions(program).map(option => [getKey(option), option]));
+	const options = new Map(listSettableOptions(program).map(option => [option.name(), option]));
 	const {file, required} = resolveConfigFile(program.opts<{config?: string}>().config, environment);
 	const read = readConfigFile(file, required);
 	problems.push(...read.problems.map(({line, text}) => `${file}:${line}: ${text}`));
@@ -187,7 +185,7 @@ const readEnvironmentSettings = (
 	problems: string[],
 ): readonly RawSetting[] => {
 	const options = new Map(
-		listSettableOptions(program).map(option => [toVariableName(getKey(option)), option]),
+		listSettableOptions(program).map(option => [toVariableName(option.name()), option]),
 	);
 	const known = [CONFIG_FILE_VARIABLE, ...options.keys()];
 	for (const name of Object.keys(environment)) {
@@ -241,7 +239,7 @@ export const applySources = (
 		const {option, text, origin, source} = raw;
 		const parsed = parseRawSetting(raw);
 		if ('problem' in parsed)
-			problems.push(`${origin}: ${getKey(option)} '${text}' is invalid: ${parsed.problem}`);
+			problems.push(`${origin}: ${option.name()} '${text}' is invalid: ${parsed.problem}`);
 		else if (!flags.has(option)) {
 			program.setOptionValueWithSource(option.attributeName(), parsed.value, source);
 			effective.set(option, {text, origin});
@@ -253,9 +251,9 @@ export const applySources = (
 		});
 	return listSettableOptions(program).map(option => {
 		const flag = flags.get(option);
-		if (flag !== undefined) return {key: getKey(option), text: flag, origin: `--${getKey(option)}`};
+		if (flag !== undefined) return {key: option.name(), text: flag, origin: `--${option.name()}`};
 		return {
-			key: getKey(option),
+			key: option.name(),
 			...(effective.get(option) ?? {text: defaultText(option), origin: 'default'}),
 		};
 	});

@@ -3,15 +3,10 @@ import {realpathSync} from 'node:fs';
 import {basename, dirname, join} from 'node:path';
 import {CommanderError} from 'commander';
 import {HekafsError} from '../../system/errors.ts';
-import {type HistoryLimits} from '../../store/history/events.ts';
 import {MAX_SOCKET_PATH_BYTES} from '../../cluster/api/unix-socket.ts';
-import {type Deadlines} from '../../overlay/deadlines.ts';
-import {type FailurePolicy} from '../../overlay/plugins/validators.ts';
-import {type WriteQuorum} from '../../membership/replica-status.ts';
-import {type SplitBrainPolicy} from '../../repair/split-brain/split-brain.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {applySources, resolveConfigFile, recordFlags, type Setting} from './config-sources.ts';
-import {type BackendConfig, type ListenAddress, toUsageError} from './config-values.ts';
+import {type BackendConfig, toUsageError} from './config-values.ts';
 import {daemonCommand, type Flags} from './daemon-command.ts';
 
 type NamedPath = readonly [flag: string, path: string];
@@ -65,55 +60,6 @@ const checkMountpoint = (mountpoint: string, others: readonly NamedPath[]): void
 	}
 };
 
-/** The validated settings of hekafsd. All paths are absolute. */
-export interface DaemonConfig {
-	readonly mountpoint: string;
-	readonly backend: BackendConfig;
-	readonly state: string;
-	readonly run: string;
-	readonly log: string;
-	readonly listen: ListenAddress;
-	/** The TCP port on which hekafsd listens on the other nodes. */
-	readonly peerPort: number;
-	readonly brickPort: number;
-	readonly brickDir: string;
-	readonly glusterdDir: string;
-	/** The name by which other nodes reach this one; undefined to use glusterd's. */
-	readonly address: string | undefined;
-	/** How long a mutation waits while the write gate is `switching`. */
-	readonly writeWaitMs: number;
-	readonly writeQuorum: WriteQuorum;
-	/** Every file operation is answered within this time. */
-	readonly deadlineMs: number;
-	/** Overrides of `deadlineMs` for classes of operations. */
-	readonly deadlines: Deadlines;
-	readonly daemonize: boolean;
-	/** Maximum number of FUSE worker threads while no operation hangs. */
-	readonly workers: number;
-	/** Maximum size of the file contents in the local mirror. */
-	readonly mirrorLimitBytes: number;
-	/** Chooses the winner of a split brain if the version vectors do not. */
-	readonly splitBrain: SplitBrainPolicy;
-	/** The interval between automatic scrubs; 0 disables them. */
-	readonly scrubIntervalMs: number;
-	readonly history: HistoryLimits;
-	/** Retention of quarantined versions, by age and by total size. */
-	readonly quarantineDays: number;
-	readonly quarantineLimitBytes: number;
-	/** Whether changes on other nodes raise inotify events. */
-	readonly watchers: boolean;
-	/** The directory with validators and hooks. */
-	readonly plugins: string;
-	/** Time limit for one run of a validator. */
-	readonly validatorTimeoutMs: number;
-	/** Whether a file is accepted if its validator gives no result. */
-	readonly validatorFailure: FailurePolicy;
-	/** The user that validators run as: an account name or `UID:GID`. */
-	readonly validatorUser: string;
-	/** The socket that hfs_config uses: `<run>/control.sock`. */
-	readonly controlSocket: string;
-}
-
 const MIB = 1 << 20;
 
 /** Returns the path of the control socket in a run directory. */
@@ -148,52 +94,68 @@ const validateConfig = (config: DaemonConfig, configFile: string): void => {
 const toMilliseconds = (seconds: number | undefined): number | undefined =>
 	seconds === undefined ? undefined : seconds * 1000;
 
-const buildConfig = (flags: Flags, configFile: string): DaemonConfig => {
-	if (flags.foreground === true && flags.daemonize === true)
-		throw usageError('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
+const buildConfig = (flags: Flags) => {
 	const listen = flags.listen ?? {host: '', port: 8080};
-	const config: DaemonConfig = {
+	const backend: BackendConfig = flags.backend ?? {kind: 'gluster'};
+	return {
 		mountpoint: flags.mountpoint,
-		backend: flags.backend ?? {kind: 'gluster'},
+		backend,
 		state: flags.state,
 		run: flags.run,
 		log: flags.log,
 		listen,
+		/** The TCP port on which hekafsd listens on the other nodes. */
 		peerPort: flags.peerPort ?? listen.port,
 		brickPort: flags.brickPort,
 		brickDir: flags.brickDir ?? join(flags.state, 'bricks'),
 		glusterdDir: flags.glusterdDir,
+		/** The name by which other nodes reach this one; undefined to use glusterd's. */
 		address: flags.address,
+		/** How long a mutation waits while the write gate is `switching`. */
 		writeWaitMs: flags.writeWait * 1000,
 		writeQuorum: flags.writeQuorum,
+		/** Every file operation is answered within this time. */
 		deadlineMs: flags.deadline * 1000,
+		/** Overrides of `deadlineMs` for classes of operations. */
 		deadlines: {
 			readsMs: toMilliseconds(flags.readDeadline),
 			writesMs: toMilliseconds(flags.writeDeadline),
 			lockWaitsMs: toMilliseconds(flags.lockDeadline),
 		},
 		daemonize: flags.daemonize === true,
+		/** Maximum number of FUSE worker threads while no operation hangs. */
 		workers: flags.workers,
+		/** Maximum size of the file contents in the local mirror. */
 		mirrorLimitBytes: flags.mirrorLimit * MIB,
+		/** Chooses the winner of a split brain if the version vectors do not. */
 		splitBrain: flags.splitBrain,
+		/** The interval between automatic scrubs; 0 disables them. */
 		scrubIntervalMs: flags.scrubInterval * 1000,
 		history: {
 			days: flags.historyDays,
 			limitBytes: flags.historyLimit * MIB,
 			fileLimitBytes: flags.historyFileLimit * MIB,
 		},
+		/** Retention of quarantined versions, by age and by total size. */
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
+		/** Whether changes on other nodes raise inotify events. */
 		watchers: flags.watchers === 'on',
+		/** The directory with validators and hooks. */
 		plugins: flags.plugins,
+		/** Time limit for one run of a validator. */
 		validatorTimeoutMs: flags.validatorTimeout * 1000,
+		/** Whether a file is accepted if its validator gives no result. */
 		validatorFailure: flags.validatorFailure,
+		/** The user that validators run as: an account name or `UID:GID`. */
 		validatorUser: flags.validatorUser,
+		/** The socket that hfs_config uses. */
 		controlSocket: controlSocketPath(flags.run),
 	};
-	validateConfig(config, configFile);
-	return config;
 };
+
+/** The validated settings of hekafsd. All paths are absolute. */
+export type DaemonConfig = Readonly<ReturnType<typeof buildConfig>>;
 
 interface DaemonSettings {
 	readonly config: DaemonConfig;
@@ -223,7 +185,10 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	}
 	const settings = applySources(program, rawFlags, environment);
 	const flags = program.opts<Flags>();
-	const config = buildConfig(flags, resolveConfigFile(flags.config, environment).file);
+	if (flags.foreground === true && flags.daemonize === true)
+		throw usageError('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
+	const config = buildConfig(flags);
+	validateConfig(config, resolveConfigFile(flags.config, environment).file);
 	const json = flags.json === true;
 	return {config, settings, checkOnly: json || flags.checkConfig === true, json};
 };

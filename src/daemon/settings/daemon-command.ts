@@ -75,8 +75,9 @@ Examples:
   hekafsd --daemonize --listen 10.0.0.1:8080
   hekafsd --backend local:/srv/config --mountpoint /tmp/hekafs --run /tmp/run --state /tmp/state`;
 
-const addLocationOptions = (command: Command): Command =>
-	command
+/** Creates the commander program for hekafsd. */
+export const daemonCommand = (): Command =>
+	new Command('hekafsd')
 		.description('Mount the replicated configuration filesystem and repair it automatically.')
 		.version(VERSION, '--version')
 		.option('--mountpoint <dir>', 'mount point of the configuration filesystem', parsePath, '/etc/hekafs')
@@ -110,10 +111,7 @@ const addLocationOptions = (command: Command): Command =>
 			'--address <name>',
 			'name or IP address by which other nodes reach this node (default: the name that glusterd uses)',
 			parseAddress,
-		);
-
-const addTimeoutOptions = (command: Command): Command =>
-	command
+		)
 		.option(
 			'--read-deadline <s>',
 			'timeout of read-only operations, in seconds (default: --deadline)',
@@ -143,10 +141,7 @@ const addTimeoutOptions = (command: Command): Command =>
 			'healed',
 		)
 		.option('--deadline <s>', 'timeout of file operations, in seconds', parseSeconds(0.1, 600), 10)
-		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8);
-
-const addDataOptions = (command: Command): Command =>
-	command
+		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8)
 		.option(
 			'--mirror-limit <mib>',
 			'size limit in MiB of the local mirror, which serves reads without quorum',
@@ -190,10 +185,7 @@ const addDataOptions = (command: Command): Command =>
 			'raise inotify events for changes made on other nodes',
 			parseChoice(['on', 'off']),
 			'on',
-		);
-
-const addPluginOptions = (command: Command): Command =>
-	command
+		)
 		.option('--plugins <dir>', 'directory of validators and hooks', parsePath, '/etc/hekafs.d')
 		.option('--validator-timeout <s>', 'timeout of a validator, in seconds', parseSeconds(0.1, 5), 1)
 		.option(
@@ -207,12 +199,7 @@ const addPluginOptions = (command: Command): Command =>
 			'run validators as this account, or as UID:GID; root gives them full privileges',
 			parseUser,
 			DEFAULT_VALIDATOR_USER,
-		);
-
-/** Creates the commander program for hekafsd. */
-export const daemonCommand = (): Command =>
-	[addLocationOptions, addTimeoutOptions, addDataOptions, addPluginOptions]
-		.reduce((command, add) => add(command), new Command('hekafsd'))
+		)
 		.option(
 			'--config <file>',
 			'configuration file (default: HEKAFS_CONFIG, or /etc/hekafs.conf if it exists)',
