@@ -173,11 +173,8 @@ export class SimulatedDaemon {
 			node: this.node,
 			loop: this.loop,
 			backend: 'gluster',
-			mirror: () => null,
-			plugins: () => null,
-			clocks: () => undefined,
 			mountpoint: '/etc/hekafs',
-			members: () => this.#latest?.members ?? [],
+			details: () => ({members: this.#latest?.members ?? [], mirror: null, plugins: null}),
 			gateSince: new Date(0),
 		});
 	}

@@ -9,6 +9,7 @@ import {parseErrorBody, sanitizeText} from './responses.ts';
 import {type ControlResult, handoverPath} from './control.ts';
 import {type ControlBody, type OperationPath, type QueryPath} from './control-endpoints.ts';
 import {realClock, sleep, Timer} from '../../system/util/wait.ts';
+import {getSystemCode, hasErrorCode} from '../../system/posix/errno.ts';
 
 const MAX_LINE_CHARS = 1024 * 1024;
 const HEALTHS = ['healthy', 'degraded', 'refusing'] as const;
@@ -102,9 +103,6 @@ export interface ControlClientOptions {
 	readonly idleTimeoutMs?: number;
 }
 
-const systemErrorCode = (error: unknown): unknown =>
-	error instanceof Error && 'code' in error ? error.code : undefined;
-
 /** Longer than hekafsd takes to start on a busy machine. */
 const RELOAD_TIMEOUT_MS = 30_000;
 const RELOAD_POLL_MS = 50;
@@ -128,7 +126,7 @@ const retryDuringReload = async <T>(
 		try {
 			return await request();
 		} catch (error) {
-			if (!retryableCodes.includes(String(systemErrorCode(error))) || !isReloading(socketPath)) throw error;
+			if (!hasErrorCode(error, ...retryableCodes) || !isReloading(socketPath)) throw error;
 			await sleep(realClock, RELOAD_POLL_MS, signal);
 		}
 	}
@@ -138,7 +136,7 @@ const CONNECT_ERRORS = ['ENOENT', 'ECONNREFUSED'];
 const CONNECTION_ERRORS = [...CONNECT_ERRORS, 'ECONNRESET', 'EPIPE'];
 
 const connectError = (error: unknown, socketPath: string): HekafsError => {
-	switch (systemErrorCode(error)) {
+	switch (getSystemCode(error)) {
 		case 'ENOENT':
 		case 'ECONNREFUSED':
 		case 'ENOTDIR':

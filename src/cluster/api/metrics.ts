@@ -13,85 +13,31 @@ import {getScrubAgeMs} from '../../membership/scrub-result.ts';
 import {REASON_CODES, type ReasonCode} from '../../membership/catalogue.ts';
 import {groupBy} from '../../system/util/group-by.ts';
 
-/** Values of the `kind` label. Each groups several FUSE opcodes. */
-const KINDS = [
-	'lookup',
-	'attributes',
-	'open',
-	'read',
-	'list',
-	'create',
-	'remove',
-	'rename',
-	'write',
-	'change',
-	'sync',
-	'close',
-	'lock',
-	'other',
-] as const;
-type OperationKind = (typeof KINDS)[number];
+/** The values of the `kind` label, and the FUSE opcodes that each stands for. All other opcodes count as `other`. */
+const OPCODES_BY_KIND: Readonly<Record<string, readonly OpcodeName[]>> = {
+	lookup: ['LOOKUP'],
+	attributes: ['GETATTR', 'STATX', 'ACCESS', 'GETXATTR', 'LISTXATTR'],
+	open: ['OPEN', 'OPENDIR'],
+	read: ['READ', 'READLINK', 'LSEEK'],
+	list: ['READDIR', 'READDIRPLUS'],
+	create: ['CREATE', 'MKNOD', 'MKDIR', 'SYMLINK', 'LINK', 'TMPFILE'],
+	remove: ['UNLINK', 'RMDIR'],
+	rename: ['RENAME', 'RENAME2'],
+	write: ['WRITE', 'FALLOCATE', 'COPY_FILE_RANGE', 'COPY_FILE_RANGE_64'],
+	change: ['SETATTR', 'SETXATTR', 'REMOVEXATTR'],
+	sync: ['FSYNC', 'FSYNCDIR', 'SYNCFS'],
+	close: ['FLUSH', 'RELEASE', 'RELEASEDIR'],
+	lock: ['GETLK', 'SETLK', 'SETLKW'],
+	other: [],
+};
+const KINDS = Object.keys(OPCODES_BY_KIND);
 
-/** The type check fails if an opcode is missing. */
-const KIND_BY_NAME = {
-	LOOKUP: 'lookup',
-	FORGET: 'other',
-	GETATTR: 'attributes',
-	SETATTR: 'change',
-	READLINK: 'read',
-	SYMLINK: 'create',
-	MKNOD: 'create',
-	MKDIR: 'create',
-	UNLINK: 'remove',
-	RMDIR: 'remove',
-	RENAME: 'rename',
-	LINK: 'create',
-	OPEN: 'open',
-	READ: 'read',
-	WRITE: 'write',
-	STATFS: 'other',
-	RELEASE: 'close',
-	FSYNC: 'sync',
-	SETXATTR: 'change',
-	GETXATTR: 'attributes',
-	LISTXATTR: 'attributes',
-	REMOVEXATTR: 'change',
-	FLUSH: 'close',
-	INIT: 'other',
-	OPENDIR: 'open',
-	READDIR: 'list',
-	RELEASEDIR: 'close',
-	FSYNCDIR: 'sync',
-	GETLK: 'lock',
-	SETLK: 'lock',
-	SETLKW: 'lock',
-	ACCESS: 'attributes',
-	CREATE: 'create',
-	INTERRUPT: 'other',
-	BMAP: 'other',
-	DESTROY: 'other',
-	IOCTL: 'other',
-	POLL: 'other',
-	NOTIFY_REPLY: 'other',
-	BATCH_FORGET: 'other',
-	FALLOCATE: 'write',
-	READDIRPLUS: 'list',
-	RENAME2: 'rename',
-	LSEEK: 'read',
-	COPY_FILE_RANGE: 'write',
-	SETUPMAPPING: 'other',
-	REMOVEMAPPING: 'other',
-	SYNCFS: 'sync',
-	TMPFILE: 'create',
-	STATX: 'attributes',
-	COPY_FILE_RANGE_64: 'write',
-} as const satisfies Record<OpcodeName, OperationKind>;
-
-const KIND_BY_OPCODE = new Array<OperationKind>(OPCODE_LIMIT).fill('other');
-for (const [name, kind] of Object.entries(KIND_BY_NAME)) KIND_BY_OPCODE[OPCODE[name as OpcodeName]] = kind;
+const KIND_BY_OPCODE = new Array<string>(OPCODE_LIMIT).fill('other');
+for (const [kind, names] of Object.entries(OPCODES_BY_KIND))
+	for (const name of names) KIND_BY_OPCODE[OPCODE[name]] = kind;
 
 interface KindStats {
-	readonly kind: OperationKind;
+	readonly kind: string;
 	/** In the order of RESULT_CLASS_NAMES. */
 	readonly results: readonly number[];
 	/** Counts per bucket of BOUNDS_MS, plus one for longer durations; not cumulative. */

@@ -7,7 +7,7 @@ import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {type Generation} from '../../membership/ids.ts';
 import {renderSentinels} from '../../membership/report-text.ts';
-import {type Member, type StatusReport} from '../../membership/report.ts';
+import {type StatusReport} from '../../membership/report.ts';
 import {hasServer} from '../../membership/server-set.ts';
 import {type Overlay} from '../../overlay/overlay.ts';
 import {VERSION} from '../../system/version.ts';
@@ -18,21 +18,18 @@ import {
 	countRefused,
 	type OverlayRequestStats,
 } from './metrics.ts';
+import {listConnected} from '../../heal/probe.ts';
 
 interface ReportSource {
 	readonly node: ControllerState;
 	readonly loop: Controller;
 	readonly backend: 'gluster' | 'local';
 	readonly mountpoint: string;
-	/** `Keyring.digest`. */
-	readonly keyring?: () => string;
-	readonly members: () => readonly Member[];
-	readonly mirror: () => StatusReport['mirror'];
-	readonly plugins: () => StatusReport['plugins'];
-	readonly clocks: () => StatusReport['clocks'];
-	readonly scrub?: () => StatusReport['scrub'];
-	readonly history?: () => StatusReport['history'];
-	readonly writers?: () => StatusReport['writers'];
+	/** Returns the fields that other parts than the control loop provide. */
+	readonly details: () => Pick<
+		StatusReport,
+		'keyring' | 'members' | 'mirror' | 'plugins' | 'clocks' | 'scrub' | 'history' | 'writers'
+	>;
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;
 }
@@ -43,26 +40,14 @@ export const buildStatusReport = ({
 	loop,
 	backend,
 	mountpoint,
-	keyring,
-	members,
-	mirror,
-	plugins,
-	clocks,
-	scrub,
-	history,
-	writers,
+	details,
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
 	// A server set is reported only once the filesystem records it, so not during bootstrap or while it is pending.
 	const set = node.state === undefined || node.state.founding ? null : node.state.set;
 	const brick = node.state?.brick ?? null;
-	const up =
-		node.probe?.kind === 'seen'
-			? node.probe.view.up
-			: node.probe?.kind === 'failed'
-				? node.probe.reachable
-				: undefined;
+	const up = listConnected(node.probe);
 	return {
 		format: 2,
 		version: VERSION,
@@ -72,7 +57,6 @@ export const buildStatusReport = ({
 		filesystemId: node.state?.filesystemId ?? null,
 		set,
 		closed: node.state?.closed ?? 0,
-		keyring: keyring?.(),
 		acting: node.coordination.acting,
 		serving: set !== null && hasServer(set, node.self),
 		brick:
@@ -89,14 +73,8 @@ export const buildStatusReport = ({
 		health: decision.health,
 		reasons: decision.reasons,
 		servers: (set?.servers ?? []).map(({uuid, address}) => ({uuid, address, up: up?.has(uuid) ?? false})),
-		members: members(),
 		heals: heals === undefined ? null : {pending: heals.pending, splitBrain: heals.splitBrain},
-		mirror: mirror(),
-		plugins: plugins(),
-		clocks: clocks(),
-		scrub: scrub?.(),
-		history: history?.(),
-		writers: writers?.(),
+		...details(),
 		mountpoint,
 	};
 };

@@ -5,6 +5,7 @@ import {type StatusReport} from '../../../membership/report.ts';
 import {type ActivityMinute, HEALTH_LEVELS} from './activity.ts';
 import {type PageState} from './source.ts';
 import {buildNodeRows, countNoun, type StatusNode, summarizeStatus} from './summary.ts';
+import {formatHostPort} from '../../../membership/address.ts';
 
 /** Trusted HTML, which `markup` inserts without escaping. */
 export class Html {
@@ -91,9 +92,6 @@ const renderSummary = (state: PageState): Html => {
 	return markup`<dl>${fields}</dl>`;
 };
 
-const pageUrl = (address: string, port: number): string =>
-	`http://${address.includes(':') ? `[${address}]` : address}:${port}/`;
-
 /** The resolution is one minute, because each update of the table clears the reader's text selection. */
 const formatAge = (ageMs: number): string => {
 	const minutes = Math.floor(ageMs / 60_000);
@@ -112,7 +110,7 @@ const renderNodeRow = (state: PageState, node: StatusNode, notes: readonly strin
 	const link =
 		node.address === undefined
 			? markup`${node.name}`
-			: markup`<a href="${pageUrl(node.address, peerPort)}">${node.name}</a>`;
+			: markup`<a href="http://${formatHostPort(node.address, peerPort)}/">${node.name}</a>`;
 	const style = node.state === 'up' ? 'good' : node.state === 'down' ? 'bad' : 'warn';
 	return markup`<tr>
 		<th scope="row" title="${node.uuid}">${link}${notes.map(note => markup` <span class="note">${note}</span>`)}</th>
