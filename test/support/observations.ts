@@ -14,7 +14,7 @@ export const makePeerResponse = (
 	n: number,
 	set: ServerSet | null,
 	changes: Partial<StatusReport> = {},
-): PeerAnswer => ({kind: 'report', report: makeNodeReport(n, set, changes), address: `h${n}`, elapsedMs: 1});
+): PeerAnswer => ({kind: 'report', report: makeNodeReport(n, set, changes), address: `h${n}`});
 export const UNRESPONSIVE: PeerAnswer = {kind: 'silent', problem: 'connection refused'};
 
 /** Builds the state file of node n for a set. */
@@ -45,7 +45,6 @@ export const makeObservation = (n: number, set: ServerSet | null): ClusterObserv
 		answers: new Map(others.map(m => [uuidOf(m), makePeerResponse(m, set)])),
 		verdict: set === null ? undefined : {kind: 'agreed', generation: generationOf(1), set},
 		up: new Set(set?.servers.map(s => s.uuid)),
-		heals: {pending: 0, splitBrain: 0},
 	};
 };
 

@@ -109,7 +109,6 @@ export class SimulatedDaemon {
 				longestRunningMs: () => 0,
 				checkLocks: async () => Promise.resolve(true),
 				reclaimLocks: async () => Promise.resolve(true),
-				detach: () => (this.overlay = undefined),
 				prepareGeneration: async () => Promise.resolve(),
 				expect: () => env.changed(),
 				serveMirror: () => undefined,
@@ -174,11 +173,8 @@ export class SimulatedDaemon {
 			node: this.node,
 			loop: this.loop,
 			backend: 'gluster',
-			mirror: () => null,
-			plugins: () => null,
-			clocks: () => undefined,
 			mountpoint: '/etc/hekafs',
-			members: () => this.#latest?.members ?? [],
+			details: () => ({members: this.#latest?.members ?? [], mirror: null, plugins: null}),
 			gateSince: new Date(0),
 		});
 	}
@@ -352,5 +348,4 @@ export const statusResponse = (daemon: SimulatedDaemon): PeerAnswer => ({
 	kind: 'report',
 	report: daemon.report(),
 	address: serverOf(daemon.machine.number).address,
-	elapsedMs: 1,
 });

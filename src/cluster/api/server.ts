@@ -14,7 +14,6 @@ import {type AddressInfo, type Socket} from 'node:net';
 import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../../system/errors.ts';
-import {EventStreams} from './page/events.ts';
 import {type Fingerprint} from '../../membership/keyring.ts';
 import {closeOnRevocation} from '../../membership/keys/connection-pool.ts';
 import {type Credentials} from '../../membership/keys/key-store.ts';
@@ -220,7 +219,7 @@ const limitConnections = (
 
 /**
  * Starts listening on TCP and on the control socket. If the TCP port is in use, binding is retried in the background.
- * @throws HekafsError HEKAFS_ALREADY_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_USAGE
+ * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_USAGE, or as `listenOnUnixSocket`.
  */
 export const startHttpServer = async (options: HttpServerOptions): Promise<HttpServer> => {
 	const closing = new AbortController();
@@ -235,18 +234,12 @@ export const startHttpServer = async (options: HttpServerOptions): Promise<HttpS
 			stopWatching.set(socket, closeOnRevocation(socket, [key], options.credentials));
 		});
 	};
-	const shared = {
-		routes: buildRouteTable(options),
-		credentials: options.credentials,
-		onMember,
-		eventStreams: new EventStreams(),
-		closing: closing.signal,
-	};
-	const tcp = createHardenedServer(createRequestHandler('tcp', shared));
+	const routes = buildRouteTable(options, {credentials: options.credentials, onMember});
+	const tcp = createHardenedServer(createRequestHandler('tcp', routes, closing.signal));
 	const getTcpSocket = acceptTls(tcp, options.credentials, LIMITS.headersTimeout, closing.signal);
 	limitConnections(tcp, memberAddresses, getTcpSocket);
 	tcp.timeout = IDLE_TIMEOUT_MS;
-	const socket = createHardenedServer(createRequestHandler('socket', shared));
+	const socket = createHardenedServer(createRequestHandler('socket', routes, closing.signal));
 	const isPortInUse = options.tcp !== null && !(await listenOnTcp(tcp, options.tcp.host, options.tcp.port));
 	let removeSocket: () => Promise<void>;
 	try {
