@@ -163,6 +163,7 @@ export class Components {
 				? async request => store.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
 			onLinkedWrite: isCluster ? async file => repair.formerNames.checkWrite(file) : undefined,
+			flushJournal: isCluster ? async () => store.journal.flushForRequest() : undefined,
 			findInode: isCluster ? async ino => store.inodeFinder.find(ino) : undefined,
 			history: {
 				fileLimitBytes: settings.history.fileLimitBytes,

@@ -67,8 +67,6 @@ export class ThreadContext {
 	removed: StatxSummary | null = null;
 	/** Attributes of the file that the last rename has moved, for the journal; null if the rename failed. */
 	moved: StatxSummary | null = null;
-	/** Attributes of the written file that is being closed, for the journal; null unless the history has read them. */
-	closed: StatxSummary | null = null;
 	/** Inode number of the file that has just lost a name but has other links; 0n if there is none. */
 	unlinkedIno = 0n;
 	/** Inode number of the file that had the new name of the last rename; 0n if there was none. */

@@ -38,8 +38,7 @@ import {type ControlFileCommand, isVirtualInode} from './virtual/sentinels.ts';
 import {type OverlayTables} from './shared-state.ts';
 import {ContentReader} from './validation/read-content.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
-import {type ChangeListeners, withChangeEvents} from './stages/change-events.ts';
-import {type HistoryStageParts, withHistory} from './stages/record-history.ts';
+import {type RecordingParts, withRecording} from './stages/record-changes.ts';
 import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 import {withFollowedDirectories} from './stages/follow-directories.ts';
@@ -49,7 +48,7 @@ import {withRecentFiles} from './stages/remember-files.ts';
 import {type FindInode, withStaleInodes} from './stages/stale-inodes.ts';
 
 /** Options of `createFilesystem`. */
-export interface FilesystemOptions {
+export interface FilesystemOptions extends Pick<RecordingParts, 'history' | 'flushJournal'> {
 	readonly tables: OverlayTables;
 	/** As in `LeaseClientParts`. */
 	readonly leaseChannel: LeaseChannel | undefined;
@@ -80,8 +79,6 @@ export interface FilesystemOptions {
 	readonly onControl: (command: ControlFileCommand) => void;
 	/** Receives validation requests. Undefined disables validation. */
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
-	/** Undefined disables the history. */
-	readonly history: Pick<HistoryStageParts, 'fileLimitBytes' | 'send'> | undefined;
 }
 
 /** A stage handles some requests and forwards the rest to the next stage. */
@@ -89,10 +86,9 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 
 /** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
-	const {tables, onControl, history} = options;
+	const {tables, onControl} = options;
 	const {inodes, handles, root, statusBuffer, failures, dirtyQueue, gate} = tables;
-	const parts = createThreadParts(options);
-	const {ctx, inoOf} = parts;
+	const {ctx, inoOf} = createThreadParts(options);
 	const {guard, lease} = ctx;
 	const mirror = new MirrorReader(options.mirrorDirectory, () => dirtyQueue.revision);
 	const recorder = new JournalRecorder(tables.ring, inodes, tables.writes);
@@ -143,10 +139,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 				tables.writes,
 				nodeid => nodeid === ROOT_NODEID || inodes.getType(nodeid) === S_IFDIR,
 			),
-		// Record the result of each change, so that any past state can be restored.
-		next => (history ? withHistory(next, {...history, ctx, recorder, dirty: tables.dirtyHandles}) : next),
-		// Report each change to the journal and the mirror before replying.
-		next => withChangeEvents(next, createListeners(options, parts, recorder)),
+		// Report each change to the mirror, the journal and the history before replying.
+		next => withRecording(next, {...options, ctx, gate, recorder, inoOf, dirty: tables.dirtyHandles}),
 	];
 	// Finally, each mutation passes the gate (guard.ts) and becomes a system call on the private mount (passthrough/).
 	return stages.reduceRight((next, stage) => stage(next), {...passthrough(options, ctx), isLocal});
@@ -219,22 +213,6 @@ const withOptionalValidation = (
 	const reader = new ContentReader({guard, resolver, reopener});
 	const stagedWrites = new StagedWrites({ops, staging, patterns, reader, validator, inodes, handles, guard});
 	return withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles});
-};
-
-const createListeners = (
-	{tables, checkLinkedWrite}: FilesystemOptions,
-	{ctx, inoOf}: ThreadParts,
-	recorder: JournalRecorder,
-): ChangeListeners => {
-	const {dirtyQueue, gate} = tables;
-	return {
-		recorder,
-		dirtyQueue,
-		inoOf,
-		effects: ctx,
-		isUnhealed: () => !gate.isHealed,
-		flushesLinks: checkLinkedWrite !== undefined,
-	};
 };
 
 const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<FilesystemOps, 'isLocal'> => {

@@ -66,6 +66,8 @@ export interface OverlayOptions {
 	readonly findInode?: ((ino: bigint) => Promise<InodeFate | undefined>) | undefined;
 	/** Receives the changes of each request, as `History.record`. Omit to record no history. */
 	readonly history?: {readonly fileLimitBytes: number; readonly record: (recorded: RecordedChanges) => void};
+	/** Writes the records for which a request waits, as `Journal.flushForRequest`. Without it, no request waits. */
+	readonly flushJournal?: (() => Promise<unknown>) | undefined;
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
@@ -256,17 +258,6 @@ const LOCKS_MOVE_MS = 5000;
 const MODULE = new URL(`serving-thread${extname(import.meta.url)}`, import.meta.url);
 /** Path of the worker threads' module, whose code determines the layout of the shared tables. */
 export const OVERLAY_WORKER_PATH = fileURLToPath(MODULE);
-
-const isWorkerMessage = (message: unknown): message is WorkerMessage =>
-	typeof message === 'object' &&
-	message !== null &&
-	'kind' in message &&
-	(message.kind === 'control' ||
-		message.kind === 'lease' ||
-		message.kind === 'history' ||
-		message.kind === 'linked-write' ||
-		message.kind === 'find-inode' ||
-		message.kind === 'disconnected');
 
 interface OverlayParts {
 	readonly clock: Clock;
@@ -582,6 +573,26 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		historyFileLimitBytes: options.history?.fileLimitBytes,
 	};
 	let delivered = 0;
+	const handle = (message: WorkerMessage): void => {
+		if (message.kind === 'control') onControl(message.command);
+		else if (message.kind === 'disconnected') onDisconnect?.();
+		else if (message.kind === 'history') {
+			delivered++;
+			options.history?.record(message.recorded);
+		} else if (message.kind === 'flush-journal')
+			void Promise.resolve(options.flushJournal?.()).then(() => sendResult(message.result, 0));
+		else if (message.kind === 'linked-write')
+			void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
+		else if (message.kind === 'find-inode')
+			void options
+				.findInode?.(message.ino)
+				.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
+				.then(fate => sendValue(message.reply, fate));
+		else
+			void onLeaseRequest?.(message.request).then(
+				result => message.result && sendResult(message.result, result),
+			);
+	};
 	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
 	const session = await mountSession({
 		left: handover?.session,
@@ -594,24 +605,9 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onOverdue: opcode => tables.failures.record(opcode, Errno.ETIMEDOUT),
 		onMessage: message => {
-			if (isValidationMessage(message)) dispatcher?.dispatch(message);
-			else if (isWorkerMessage(message))
-				if (message.kind === 'control') onControl(message.command);
-				else if (message.kind === 'disconnected') onDisconnect?.();
-				else if (message.kind === 'history') {
-					delivered++;
-					options.history?.record(message.recorded);
-				} else if (message.kind === 'linked-write')
-					void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
-				else if (message.kind === 'find-inode')
-					void options
-						.findInode?.(message.ino)
-						.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
-						.then(fate => sendValue(message.reply, fate));
-				else
-					void onLeaseRequest?.(message.request).then(
-						result => message.result && sendResult(message.result, result),
-					);
+			// Cast: serving-thread.ts sends no other messages.
+			if (!isValidationMessage(message)) handle(message as WorkerMessage);
+			else dispatcher?.dispatch(message);
 		},
 		...(workers !== undefined && {workers}),
 		...(onProblem !== undefined && {onProblem}),

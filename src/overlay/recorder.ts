@@ -1,14 +1,8 @@
 /** Creates journal records on a worker thread: the caller, operation, path and result of each change. */
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
-import {
-	encodeRecord,
-	type ChangedInodes,
-	type FileState,
-	type JournalRecord,
-	type Operation,
-	RECORD_WAIT_MS,
-} from '../store/journal/format.ts';
+import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../store/journal/format.ts';
+import {formatIno} from '../system/backing/files.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
@@ -32,20 +26,15 @@ export interface ChangeTarget {
 	readonly replaced?: bigint;
 }
 
-const formatIno = (ino = 0n): string | null => (ino === 0n ? null : ino.toString(16).padStart(16, '0'));
-const listInodes = ({file, directory, toDirectory}: ChangeTarget): ChangedInodes => [
-	formatIno(file),
-	formatIno(directory),
-	formatIno(toDirectory),
-];
+/** Formats an inode number for the journal and the history; null for 0n. */
+export const toInode = (ino = 0n): string | null => (ino === 0n ? null : formatIno(ino));
 
-/** Pushes the journal records of one worker thread into the shared ring. */
+/** Pushes the journal records of one worker thread into the shared ring. Methods return the record's counter, if any. */
 export class JournalRecorder {
 	readonly #ring: JournalRing;
 	readonly #inodes: InodeTable;
 	readonly #writes: WriteCounts;
 	readonly #commands = new Map<number, {readonly name: string; readonly atMs: number}>();
-	#lastCounter: number | undefined;
 
 	constructor(ring: JournalRing, inodes: InodeTable, writes: WriteCounts) {
 		this.#ring = ring;
@@ -59,21 +48,22 @@ export class JournalRecorder {
 	}
 
 	/** Counts a successful write. The writes through one handle become a single record on close, or after 5 s. */
-	countWrite(caller: Caller, nodeid: number, fh: number, bytes: number): void {
+	countWrite(caller: Caller, nodeid: number, fh: number, bytes: number): number | undefined {
 		// Cache the process name while the writer waits for the reply. It may have exited by the time of the record.
 		this.#getCommand(caller.pid);
-		if (this.#writes.add(fh, bytes, caller)) this.recordWrites(nodeid, fh);
+		return this.#writes.add(fh, bytes, caller) ? this.recordWrites(nodeid, fh) : undefined;
 	}
 
 	/**
 	 * Records the pending writes of a handle. Call on each close(2).
 	 * @param state The file's attributes after these writes, if they are known.
 	 */
-	recordWrites(nodeid: number, fh: number, state: FileState | null = null): void {
+	recordWrites(nodeid: number, fh: number, state: FileState | null = null): number | undefined {
 		const writes = this.#writes.take(fh);
-		if (writes === undefined) return;
+		if (writes === undefined) return undefined;
 		const path = this.pathOf({nodeid});
-		this.record(writes, 'write', 0, {path, file: this.#inodes.getIno(nodeid), before: path && state}, writes);
+		const target = {path, file: this.#inodes.getIno(nodeid), before: path && state};
+		return this.record(writes, 'write', 0, target, writes);
 	}
 
 	/**
@@ -87,9 +77,9 @@ export class JournalRecorder {
 		result: number,
 		paths: ChangeTarget,
 		writes: {readonly count: number; readonly bytes: number} = {count: 0, bytes: 0},
-	): void {
-		if (result === Errno.EROFS) return;
-		const replaced = formatIno(paths.replaced);
+	): number | undefined {
+		if (result === Errno.EROFS) return undefined;
+		const replaced = toInode(paths.replaced);
 		const record: JournalRecord = {
 			counter: this.#ring.nextCounter(),
 			timeMs: Date.now(),
@@ -103,27 +93,11 @@ export class JournalRecorder {
 			writes: writes.count,
 			bytes: writes.bytes,
 			after: paths.before ?? null,
-			inodes: listInodes(paths),
+			inodes: [toInode(paths.file), toInode(paths.directory), toInode(paths.toDirectory)],
 			...(replaced === null ? {} : {replaced}),
 		};
 		this.#ring.push(encodeRecord(record));
-		this.#lastCounter = record.counter;
-	}
-
-	/** Returns the counter of this thread's last record, unless an earlier call has returned it. */
-	takeCounter(): number | undefined {
-		const counter = this.#lastCounter;
-		this.#lastCounter = undefined;
-		return counter;
-	}
-
-	/**
-	 * Blocks until all records so far are on the servers, or until a timeout. While a server is down, GlusterFS may
-	 * resurrect a removed name, and only the journal proves the removal. The record must therefore survive a power
-	 * failure of this node (GLUSTER.md G19).
-	 */
-	flush(): void {
-		this.#ring.untilWritten(RECORD_WAIT_MS);
+		return record.counter;
 	}
 
 	#getCommand(pid: number): string {

@@ -3,6 +3,7 @@ import {parentPort, workerData} from 'node:worker_threads';
 import {ControlBlock} from '../fuse/control.ts';
 import {beforeSlowCall, serve, type WorkerContext} from '../fuse/serve.ts';
 import {type InodeFate} from '../store/history/find-inode.ts';
+import {RECORD_WAIT_MS} from '../store/journal/format.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../system/posix/files.ts';
@@ -43,6 +44,7 @@ serve(
 		checkLinkedWrite: user.checksLinkedWrites
 			? path => callMainThread(result => post({kind: 'linked-write', path: Uint8Array.from(path), result}))
 			: undefined,
+		flushJournal: () => callMainThread(result => post({kind: 'flush-journal', result}), RECORD_WAIT_MS),
 		connections: user.state.connections,
 		replay: user.state.echo,
 		findInode: user.findsInodes ? findInode : undefined,

@@ -30,6 +30,8 @@ export type WorkerMessage =
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
 	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
+	/** A request waits for its journal record, until `sendResult`. */
+	| {readonly kind: 'flush-journal'; readonly result: SharedArrayBuffer}
 	/** A client refers to a file that has lost its name. The worker waits for `sendValue`. */
 	| {readonly kind: 'find-inode'; readonly ino: bigint; readonly reply: ValueReply}
 	| {readonly kind: 'history'; readonly recorded: RecordedChanges}

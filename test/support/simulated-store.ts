@@ -99,10 +99,6 @@ class SimulatedRing extends JournalRing {
 	override async untilPushed(): Promise<void> {
 		if (this.#isEmpty) await new Promise<void>(resolve => (this.#onPush = resolve));
 	}
-
-	override async untilAsked(): Promise<void> {
-		return new Promise(() => undefined);
-	}
 }
 
 /** The data plane of one process. A crash also loses its unwritten records, as a power failure does. */

@@ -11,9 +11,6 @@ const TAIL = 2;
 const DROPPED = 3;
 /** The last counter issued: 64 bits, at byte 16. */
 const COUNTER_64 = 2;
-/** Sequence numbers of the last flush requested by `untilWritten` and of the last one completed. */
-const FLUSH_REQUESTED = 6;
-const FLUSH_COMPLETED = 7;
 const HEADER_BYTES = 64;
 const LENGTH_BYTES = 4;
 
@@ -113,39 +110,6 @@ export class JournalRing {
 	async untilPushed(): Promise<void> {
 		const head = Atomics.load(this.#words, HEAD);
 		if (head === this.#drained) await Atomics.waitAsync(this.#words, HEAD, head).value;
-	}
-
-	/**
-	 * Requests a flush and blocks until all records pushed so far are written. Worker threads only.
-	 * @returns False if that takes longer than `limitMs`.
-	 */
-	untilWritten(limitMs: number): boolean {
-		const request = Atomics.add(this.#words, FLUSH_REQUESTED, 1) + 1;
-		Atomics.notify(this.#words, FLUSH_REQUESTED);
-		const end = performance.now() + limitMs;
-		for (;;) {
-			const written = Atomics.load(this.#words, FLUSH_COMPLETED);
-			if (((written - request) | 0) >= 0) return true;
-			const remainingMs = end - performance.now();
-			if (remainingMs <= 0) return false;
-			Atomics.wait(this.#words, FLUSH_COMPLETED, written, remainingMs);
-		}
-	}
-
-	/** Sequence number of the last flush request. Read it before draining. */
-	get asked(): number {
-		return Atomics.load(this.#words, FLUSH_REQUESTED);
-	}
-
-	/** Completes all flush requests up to this one. Call once the records drained after reading it are written. */
-	written(request: number): void {
-		Atomics.store(this.#words, FLUSH_COMPLETED, request);
-		Atomics.notify(this.#words, FLUSH_COMPLETED);
-	}
-
-	/** Resolves when a flush later than `request` is requested. Consumer only. */
-	async untilAsked(request: number): Promise<void> {
-		await Atomics.waitAsync(this.#words, FLUSH_REQUESTED, request).value;
 	}
 
 	#copyIn(bytes: Uint8Array, position: number): void {

@@ -3,7 +3,13 @@ import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
-import {type SegmentItem, type JournalRecord, encodeRecord, getJournalDirectory} from './format.ts';
+import {
+	type SegmentItem,
+	type JournalRecord,
+	encodeRecord,
+	getJournalDirectory,
+	RECORD_WAIT_MS,
+} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
@@ -12,7 +18,7 @@ import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} 
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
-import {withTimeout} from '../../system/util/wait.ts';
+import {pollUntil, withTimeout} from '../../system/util/wait.ts';
 import {BusyWriters} from './busy-writers.ts';
 import {readExpired} from './expired.ts';
 
@@ -141,9 +147,8 @@ export class Journal {
 
 	/** Starts the background tasks. */
 	start(): void {
-		const {node, overlay} = this.#options;
+		const {node, overlay, counter} = this.#options;
 		const records = overlay()?.records;
-		if (records !== undefined) void this.#writeOnDemand(records);
 		let hasBacklog = false;
 		const wakeAfterPush = async (): Promise<void> => {
 			await records?.untilPushed();
@@ -153,7 +158,8 @@ export class Journal {
 			'write the journal',
 			{atLeastEveryMs: () => (hasBacklog ? WRITE_DELAY_MS : Infinity), pauseMs: limitWrites},
 			async () => {
-				await this.#write();
+				if (records !== undefined) void counter.reserveAhead(records.counter);
+				await this.#asMutation(async () => this.#writer.flush());
 				hasBacklog = this.#writer.waiting > 0;
 				if (!hasBacklog) void wakeAfterPush();
 			},
@@ -172,6 +178,12 @@ export class Journal {
 	/** Writes all pending records. Gives up after 3 s. */
 	async flush(): Promise<void> {
 		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, this.#options.node.ports);
+	}
+
+	/** Writes all pending records for a request that waits for them. Tries until that request stops waiting. */
+	async flushForRequest(): Promise<void> {
+		const schedule = {intervalMs: WRITE_DELAY_MS, timeoutMs: RECORD_WAIT_MS, clock: this.#options.node.ports};
+		await pollUntil(async () => this.#asMutation(async () => this.#writer.flush()), schedule);
 	}
 
 	/**
@@ -312,23 +324,6 @@ export class Journal {
 		return (
 			current !== undefined && (this.#stopping || (state === 'open' && generation === current.generation))
 		);
-	}
-
-	async #write(): Promise<void> {
-		const records = this.#options.overlay()?.records;
-		if (records !== undefined) void this.#options.counter.reserveAhead(records.counter);
-		const request = records?.asked;
-		await this.#asMutation(async () => this.#writer.flush());
-		if (request !== undefined && this.#writer.waiting === 0) records!.written(request);
-	}
-
-	/** Writes at once whenever an operation waits for its record to reach the journal. */
-	async #writeOnDemand(records: JournalOverlay['records']): Promise<void> {
-		for (let request = 0; !this.#stopping;) {
-			await records.untilAsked(request);
-			request = records.asked;
-			await this.#write();
-		}
 	}
 
 	/**

@@ -18,14 +18,11 @@ export interface JournalOverlay {
 	readonly records: {
 		readonly counter: number;
 		readonly dropped: number;
-		readonly asked: number;
 		nextCounter(): number;
 		push(record: Buffer): void;
 		drain(): readonly Buffer[];
 		release(): void;
-		written(question: number): void;
 		untilPushed(): Promise<void>;
-		untilAsked(question: number): Promise<void>;
 	};
 }
 

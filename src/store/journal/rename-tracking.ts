@@ -166,7 +166,7 @@ const UNCERTAIN_ERRORS = new Set<number>(
 );
 
 /** Whether a recorded request succeeded, or failed with an unknown outcome. */
-export const mayHaveTakenEffect = ({errno}: JournalRecord): boolean =>
+export const mayHaveTakenEffect = ({errno}: Pick<JournalRecord, 'errno'>): boolean =>
 	errno === 0 || UNCERTAIN_ERRORS.has(errno);
 
 /** Strings are used because a view into a record would pin its whole buffer. */

@@ -51,31 +51,6 @@ test('continues the counter from a start value above 2^32', t => {
 	t.is(ring.counter, 2 ** 41 + 1);
 });
 
-const FLUSH_SCRIPT = `
-import {workerData} from 'node:worker_threads';
-const {JournalRing} = await import(workerData.module);
-const ring = new JournalRing(workerData.buffer);
-ring.push(Buffer.from('a record'));
-process.exitCode = ring.untilWritten(60_000) ? 0 : 1;
-`;
-
-test('blocks a thread until its records are written', async t => {
-	const buffer = createRingBuffer(4096);
-	const ring = new JournalRing(buffer);
-	t.false(ring.untilWritten(0), 'there is no journal writer');
-	const request = ring.asked;
-	const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(FLUSH_SCRIPT)}`), {
-		workerData: {buffer, module: RING_URL},
-	});
-	const ended = new Promise<number>(resolve => worker.once('exit', resolve));
-	await ring.untilAsked(request);
-	ring.written(request);
-	const asked = ring.asked;
-	t.deepEqual(ring.drain(), [Buffer.from('a record')]);
-	ring.written(asked);
-	t.is(await ended, 0);
-});
-
 const PUSH_SCRIPT = `
 import {workerData} from 'node:worker_threads';
 const {JournalRing} = await import(workerData.module);
