@@ -12,10 +12,11 @@ const DEBOUNCE_MAX_MS = 500;
  */
 const UPDATE_SHARE = 10;
 const COOLDOWN_MAX_MS = 500;
-/** The cap while all queued changes are remote. Clients on this node have not seen those. */
+/**
+ * The cap while all queued changes are remote. Clients on this node have not seen those. They also wait this long after
+ * two batches in a row had the same path, so that one read covers several versions.
+ */
 const REMOTE_COOLDOWN_MAX_MS = 3000;
-/** Remote changes wait this long after two batches in a row had the same path, so that one read covers several versions. */
-const REPEAT_COOLDOWN_MS = 2000;
 /** A longer pass stretches the interval of routine scans in proportion, so that their load does not grow with the tree. */
 const ROUTINE_PASS_MS = 1000;
 /** Routine scans take at most 1/SCAN_SHARE of the time, or 1/TOO_LARGE_SHARE if the tree exceeds the limit. */
@@ -115,14 +116,13 @@ export class ScanSchedule {
 		const [previous, endMs] = [this.#previous, this.#clock.now()];
 		const isRepeated =
 			previous !== undefined &&
-			startMs - previous.endMs < REMOTE_COOLDOWN_MAX_MS &&
+			startMs - previous.endMs < 2 * REMOTE_COOLDOWN_MAX_MS &&
 			paths.some(path => previous.paths.has(path));
 		this.#previous = {paths: new Set(paths), endMs};
 		this.#cooldownUntilMs = getCooldownEndMs(startMs, endMs);
-		this.#remoteCooldownUntilMs = Math.max(
-			getCooldownEndMs(startMs, endMs, REMOTE_COOLDOWN_MAX_MS),
-			isRepeated ? endMs + REPEAT_COOLDOWN_MS : 0,
-		);
+		this.#remoteCooldownUntilMs = isRepeated
+			? endMs + REMOTE_COOLDOWN_MAX_MS
+			: getCooldownEndMs(startMs, endMs, REMOTE_COOLDOWN_MAX_MS);
 		this.#burst = undefined;
 	}
 

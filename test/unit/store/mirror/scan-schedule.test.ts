@@ -60,5 +60,5 @@ test('combines the versions of a file that another node keeps rewriting', t => {
 	const schedule = new ScanSchedule(clock, 10_000);
 	const startMs = clock.now();
 	for (let i = 0; i < 2; i++) schedule.startCooldown(clock.now(), [assumeBytePath('status')]);
-	t.true(schedule.getApplyTimeMs(1, 'remote') >= startMs + 2000);
+	t.true(schedule.getApplyTimeMs(1, 'remote') >= startMs + 3000);
 });
