@@ -73,7 +73,11 @@ export class Store {
 	readonly #options: StoreOptions;
 	#overlay: StoreOverlay | undefined;
 	readonly #bindWriters: WritersBinder = backing =>
-		bindWritersDirectory(backing, () => this.#overlay?.leases.trackStampRequest());
+		bindWritersDirectory(
+			backing,
+			() => this.#overlay?.leases.trackStampRequest(),
+			() => this.#options.node.ports.gate.isHealed,
+		);
 
 	/** @throws As the constructor of `JournalCounter`. */
 	constructor(options: StoreOptions) {
@@ -93,13 +97,15 @@ export class Store {
 			node,
 			counter: this.counter,
 			overlay: () => this.#overlay,
-			getIdleVersion: () => this.leases?.idleVersion,
 			onRecords: (from, records, areNew) => {
 				const remote = from === node.self ? records.filter(({transaction}) => transaction) : records;
 				if (remote.length > 0) this.mirror?.applyRemoteRecords(remote, areNew);
 				this.snapshots.noteRecords(records);
 				// The record also reaches a node that was unreachable during the purge.
-				if (records.some(({operation}) => operation === 'purge')) this.#overlay?.forgetRecentFiles();
+				if (records.some(({operation}) => operation === 'purge')) {
+					this.#overlay?.forgetRecentFiles();
+					this.history.notePurge();
+				}
 				onRecords(from, records, areNew);
 			},
 			onMissing: sinceMs => {

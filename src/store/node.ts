@@ -8,3 +8,25 @@ export interface StoreNode {
 	readonly tasks: TaskRunner;
 	readonly gateChanged: TaskEvent;
 }
+
+/**
+ * Whether the logs may be written: only through the mount for which the gate is open (invariant P1). At shutdown the gate
+ * is closed, and GlusterFS' own quorum and the fence still apply.
+ */
+export const mayWrite = (
+	{current, ports}: StoreNode & {readonly current: {readonly generation: number} | undefined},
+	isStopping: boolean,
+): boolean => {
+	const {state, generation} = ports.gate.view();
+	return current !== undefined && (isStopping || (state === 'open' && generation === current.generation));
+};
+
+/** Counts a write as an in-flight mutation, so that a change of the server set drains it before the fence. */
+export const asMutation = async <T>({ports: {gate}}: StoreNode, write: () => Promise<T>): Promise<T> => {
+	const isAdmitted = gate.enter(0) !== 0;
+	try {
+		return await write();
+	} finally {
+		if (isAdmitted) gate.exit();
+	}
+};

@@ -33,6 +33,8 @@ export const times = {
 	probeTimeoutMs,
 	/** How often a job that events wake runs without one. */
 	fallbackMs: 30_000,
+	/** Changes that are at most this far apart count as periodic: their writer stays announced, and its journal is polled. */
+	periodicMs: 12_000,
 	/** How often the self-heal daemon sweeps its brick's indices, unless they are known to be empty. */
 	sweepMs: 5000,
 	/** The interval between ticks while a node is not healthy. */

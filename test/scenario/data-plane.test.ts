@@ -66,6 +66,20 @@ test.serial('a seed determines the whole schedule of the data plane', async t =>
 	t.deepEqual(await runSchedule(SEED), await runSchedule(SEED));
 });
 
+/** One write every five seconds. */
+const PERIODIC_WRITER = Array.from({length: 5}, (_, i) => ({
+	atMs: 2000 + 5000 * i,
+	node: 0,
+	step: 'write:applied',
+	paths: ['a/1'],
+}));
+
+test.serial('a periodic writer touches the journal directory only when it begins and ends', async t => {
+	const run = new DataPlaneRun(SEED, undefined, PERIODIC_WRITER);
+	await run.execute();
+	t.is((await run.volume.journals.readTimes()).mtime, '2');
+});
+
 const DEAD_WRITER = {
 	node: 0,
 	step: 'write:applied',
@@ -89,6 +103,7 @@ const FOUND_BY: Record<keyof typeof STORE_BUGS, readonly [string, number | reado
 	'an announcement sets no new version': ['P12', 1],
 	'a writer withdraws before its records are in the journal': ['P12', 6],
 	'the proof does not read the journals': ['P12', 2],
+	'a follower does not poll the journal of a periodic writer': ['a record is late', PERIODIC_WRITER],
 	"a dead writer's announcement is removed without a scan stamp": ['P12', [{...DEAD_WRITER, atMs: 2000}]],
 	'only a proof reads the scan stamp': ['P4', [{...DEAD_WRITER, atMs: ACTIVE_MS - 1000}]],
 	'requests do not wait at a barrier': ['P19: a read', [{...STALLED_COMMIT, step: 'commit:placed-one'}]],

@@ -4,7 +4,7 @@ import {isBarrier, LEASE_MS} from '../../src/store/lease/protocol.ts';
 import {type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
 import {wrap} from './planted-bugs.ts';
 import {type StoreBug} from './simulated-data-run.ts';
-import {type SimulatedStore} from './simulated-store.ts';
+import {readOnlyAfterTouch, type SimulatedStore} from './simulated-store.ts';
 
 /** Replaces some operations on the writers' directory for one user of the mount. */
 const overrideWriters = (
@@ -35,6 +35,7 @@ export const STORE_BUGS = {
 	'the proof does not read the journals': ({journal}) => {
 		journal.readToEnd = async () => Promise.resolve();
 	},
+	'a follower does not poll the journal of a periodic writer': readOnlyAfterTouch,
 	"a dead writer's announcement is removed without a scan stamp": store =>
 		overrideWriters(store, 'lease', writers => ({setNewVersion: async () => writers.setNewVersion(false)})),
 	'only a proof reads the scan stamp': ({leases}) =>

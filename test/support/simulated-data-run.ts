@@ -11,7 +11,7 @@ import {InvariantViolation} from './cluster-checks.ts';
 import {SeededRandom} from './fake-clock.ts';
 import {type MirrorDisk} from './simulated-mirror.ts';
 import {SimulatedRequests} from './simulated-requests.ts';
-import {SimulatedStore, type StoreWorld} from './simulated-store.ts';
+import {readOnlyAfterTouch, SimulatedStore, type StoreWorld} from './simulated-store.ts';
 import {PATHS, type PlannedCommit, SimulatedVolume} from './simulated-volume.ts';
 
 const NODES = ['1', '2', '3'].map(digit => parseNodeUuid(`${digit}0000000-0000-4000-8000-000000000000`)!);
@@ -32,6 +32,8 @@ const FAULT_MS = {short: [1000, 3000], long: [7000, 25_000]} as const;
 const SETTLE_MS = 120_000;
 /** How long all nodes read a file intensely around each of its changes. */
 const FOCUS_MS = 100;
+/** Without faults, a record reaches the other nodes with their next poll. This allows for slow replies. */
+const DELIVERY_MS = 4000;
 
 /** Plants a bug in a process that is about to start. */
 export type StoreBug = (store: SimulatedStore, volume: SimulatedVolume) => void;
@@ -44,8 +46,9 @@ export interface ScriptedChange {
 	/** A step of a write, which has one path, or of a commit. */
 	readonly step: string;
 	readonly paths: readonly string[];
-	readonly fault: Fault;
-	readonly faultMs: number;
+	/** Default: none. */
+	readonly fault?: Fault;
+	readonly faultMs?: number;
 }
 
 /** The lowest version of each file that a read may return. */
@@ -77,12 +80,16 @@ export class DataPlaneRun implements StoreWorld {
 	readonly #focusChanged = new TaskEvent();
 	#focus = {paths: PATHS, untilMs: 0};
 	#isActive = true;
+	#hasHadFault = false;
+	/** In every second random schedule, this node follows the journals like version 0.4.0. */
+	readonly #oldNode: NodeUuid | undefined;
 
 	/** @param script Replaces the random changes and faults. Reads and delays stay random. */
 	constructor(seed: number, bug?: StoreBug, script?: readonly ScriptedChange[]) {
 		this.#script = script;
 		this.random = new SeededRandom(seed);
 		this.#bug = bug;
+		this.#oldNode = script === undefined && seed % 2 === 0 ? NODES[2] : undefined;
 	}
 
 	/** @throws InvariantViolation, or any unexpected error of a node. */
@@ -167,6 +174,7 @@ export class DataPlaneRun implements StoreWorld {
 		const store = new SimulatedStore(this, uuid, disk);
 		this.#requests.set(uuid, new SimulatedRequests(this, store));
 		this.stores.set(uuid, store);
+		if (uuid === this.#oldNode) readOnlyAfterTouch(store);
 		this.#bug?.(store, volume);
 		store.start();
 		const startClient = (
@@ -203,27 +211,40 @@ export class DataPlaneRun implements StoreWorld {
 
 	async #read({self}: SimulatedStore, path: BytePath): Promise<void> {
 		const [returned = 1, revealed = 1] = [this.#returned.get(path), this.#revealed.get(path)];
-		const {version, source} = await this.#requests.get(self)!.read(path);
+		const requests = this.#requests.get(self)!;
+		const isChanging = requests.changing === path;
+		const {version, source} = await requests.read(path);
+		// The kernel drops its cache only with the reply to this node's write, which another node may have read before.
+		const unreturned = isChanging && source === 'kernel' ? 1 : 0;
 		this.note(`${self[0]!}: reads version ${version} of ${path} (${source})`);
-		if (!(version >= returned)) this.#violate(`P12: a read of ${path} has missed version ${returned}`);
+		if (!(version >= returned - unreturned))
+			this.#violate(`P12: a read of ${path} has missed version ${returned}`);
 		else if (version < revealed) this.#violate(`P19: a read has shown a part of a transaction, in ${path}`);
 		this.#returned.raise([[path, version]]);
 		for (const {placed, versions} of this.volume.commits)
 			if (placed.has(path) && version >= versions.get(path)!) this.#revealed.raise(versions);
 	}
 
-	async #write({self}: SimulatedStore, path: BytePath): Promise<void> {
+	async #write({self, records}: SimulatedStore, path: BytePath): Promise<void> {
 		this.#focusOn([path]);
 		const version = await this.#requests.get(self)!.write(path);
 		if (version === undefined) return;
 		this.note(`${self[0]!}: writes version ${version} of ${path}`);
 		this.#returned.raise([[path, version]]);
 		this.#focusOn([path]);
+		const {counter} = records;
+		this.volume.clock.after(DELIVERY_MS, () => this.#checkDelivery(self, counter));
 	}
 
-	#play({node, step, paths: names, fault, faultMs}: ScriptedChange): void {
+	#checkDelivery(writer: NodeUuid, counter: number): void {
+		for (const {self, journal} of this.#hasHadFault ? [] : this.stores.values())
+			if (self !== this.#oldNode && (journal.figures.counters.get(writer) ?? 0) < counter)
+				this.#violate(`a record is late on node ${self[0]!}`);
+	}
+
+	#play({node, step, paths: names, fault, faultMs = 0}: ScriptedChange): void {
 		const [store, paths] = [this.stores.get(NODES[node]!)!, names.map(assumeBytePath)];
-		this.#aimed.set(step, [fault, faultMs]);
+		if (fault !== undefined) this.#aimed.set(step, [fault, faultMs]);
 		void (step.startsWith('write:') ? this.#write(store, paths[0]!) : this.#commit(store, paths));
 	}
 
@@ -284,6 +305,7 @@ export class DataPlaneRun implements StoreWorld {
 		const {self, clock, mount, mirror} = store;
 		this.note(`${self[0]!}: ${fault} ${when}, for ${durationMs} ms`);
 		this.#faulty.add(self);
+		this.#hasHadFault = true;
 		if (fault === 'crash' || fault === 'stall') clock.stop();
 		if (fault === 'crash' || fault === 'partition') mount.disconnect();
 		mount.isSlow = fault === 'slowness';

@@ -27,6 +27,9 @@ export class SimulatedRequests {
 	/** A write replaces the whole cache, so that a read that overlaps it leaves no entry. */
 	#kernelCache = new Map<BytePath, {readonly version: number; readonly endMs: number}>();
 
+	/** The file that is being changed on the servers. */
+	changing: BytePath | undefined;
+
 	constructor(world: StoreWorld, store: SimulatedStore) {
 		this.#world = world;
 		this.#store = store;
@@ -82,11 +85,13 @@ export class SimulatedRequests {
 	async #change(path: BytePath): Promise<number> {
 		const {mount, mirror, records} = this.#store;
 		await this.#world.atStep(this.#store, 'write:announced');
+		this.changing = path;
 		try {
 			const version = await mount.request(() => this.#world.volume.write(path));
 			await this.#world.atStep(this.#store, 'write:applied');
 			return version;
 		} finally {
+			this.changing = undefined;
 			this.#kernelCache = new Map();
 			mirror.enqueue(path);
 			records.push(encodeRecord(makeJournalRecord(records.nextCounter(), {path: pathToBytes(path)})));

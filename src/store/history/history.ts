@@ -5,7 +5,7 @@ import {type Backing, type BackingCalls, bindBackingCalls} from '../../system/ba
 import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {isRetryable, whenReadable} from '../journal/ports.ts';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
-import {type StoreNode} from '../node.ts';
+import {asMutation, mayWrite, type StoreNode} from '../node.ts';
 import {type HistoryReport} from '../../membership/report.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
@@ -69,7 +69,7 @@ export interface HistoryOptions
 	readonly stateDirectory: string;
 	/** Whether the previous run of hekafsd shut down cleanly. */
 	readonly cleanly: boolean;
-	/** Whether this node has an announcement, at whose renewal or withdrawal `flush` will be called. */
+	/** Whether this node has an announcement, so that `flush` will be called within about 30 s. */
 	readonly isAnnounced: () => boolean;
 	/** Whether this node does the hourly check. */
 	readonly isServer: () => boolean;
@@ -95,14 +95,14 @@ export interface HistoryView extends LoadedHistory {
 	readonly loader: ContentLoader;
 }
 
-/** An announced node leaves this much to the next renewal, so that a status file needs no append for each update. */
-const DEFERRED_MAX_BYTES = 32 << 10;
+/** An announced node leaves this much to its `Announcer`, so that a status file needs no append for each update. */
+const DEFERRED_MAX_BYTES = 128 << 10;
 const CALL_TIMEOUT_MS = 10_000;
 /** How long a withdrawal, a reload or a shutdown waits for the events. */
 const FLUSH_TIMEOUT_MS = 2000;
 /** How long a query waits for files that are being written to be closed, or to be recorded as idle. */
 const OPEN_FILE_WAIT = {intervalMs: 10, timeoutMs: 1000};
-/** A writer that does not respond still renews its announcement every 5 s, and writes its events before that. */
+/** How long a query waits for a writer to respond, or to write its events by itself. */
 export const EXACT_WAIT_MS = 8000;
 /** Most writers have flushed within this time, so that their announcements need not be polled. */
 const FIRST_REPLY_WAIT_MS = 250;
@@ -324,6 +324,11 @@ export class History {
 		this.#task?.wake();
 	}
 
+	/** Call after a purge by any node. The purge has missed the unwritten events if it could not reach this node. */
+	notePurge(): void {
+		if (this.#writer.pendingBytes > 0) this.requestCheck();
+	}
+
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */
 	requestScan(): void {
 		this.#needs.scan = true;
@@ -399,12 +404,7 @@ export class History {
 
 	/** Whether events can be written now. */
 	get isWritable(): boolean {
-		const {current, ports} = this.#options.node;
-		const {state, generation} = ports.gate.view();
-		// At shutdown the gate is closed, and GlusterFS' own quorum and the fence still apply.
-		return (
-			current !== undefined && (this.#isStopping || (state === 'open' && generation === current.generation))
-		);
+		return mayWrite(this.#options.node, this.#isStopping);
 	}
 
 	#getBacking(user: HistoryUser): Backing | undefined {
@@ -433,18 +433,11 @@ export class History {
 		if (!(await this.#hasSpace('history-reader', bytes))) throw historyNoSpaceError();
 	}
 
-	/** Counts as an in-flight mutation, so that a change of the server set drains it before the fence. */
 	async #asMutation<T>(user: HistoryUser, write: (files: BackingCalls) => Promise<T>): Promise<T> {
 		const files = this.#getFiles(user);
 		if (files === undefined || !this.isWritable)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot write the history while writes are refused');
-		const {gate} = this.#options.node.ports;
-		const admitted = gate.enter(0) !== 0;
-		try {
-			return await write(files);
-		} finally {
-			if (admitted) gate.exit();
-		}
+		return asMutation(this.#options.node, async () => write(files));
 	}
 
 	/** Returns file access in which each change is a mutation of its own, so that a long task delays no switch. */
@@ -495,7 +488,8 @@ export class History {
 			await this.#options.untilDelivered();
 			await this.#writer.flush();
 		} catch (error) {
-			if (this.isWritable) this.#logProblem('cannot write the history', error); // A purge may run while these events are waiting.
+			if (this.isWritable) this.#logProblem('cannot write the history', error);
+			// A purge may run while these events are waiting.
 			this.requestCheck();
 			return false;
 		}
@@ -640,8 +634,8 @@ export class History {
 	/** Returns file access for a check; undefined while none may run. */
 	#getCheckFiles(): BackingCalls | undefined {
 		// A scan or a checkpoint would use up the reserve of a nearly full disk.
-		const mayWrite = this.isWritable && !this.#options.node.ports.gate.hasNoSpace;
-		return mayWrite ? this.#getFiles('history-reader') : undefined;
+		const mayCheck = this.isWritable && !this.#options.node.ports.gate.hasNoSpace;
+		return mayCheck ? this.#getFiles('history-reader') : undefined;
 	}
 
 	/** Returns the time until `#tick` has work, unless a check is requested or the gate changes before. */

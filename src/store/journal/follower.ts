@@ -1,7 +1,13 @@
-/** Tails the journals of all nodes and delivers each entry once. */
+/**
+ * Tails the journals of all nodes and delivers each entry once. A poll reads all journals if their directory was touched.
+ * It also reads each *active* journal: one that has had entries, until a read that begins `times.periodicMs` later finds
+ * no more. An append that completes within that time of the start of the previous one therefore needs no touch.
+ */
 import {confirmMissing} from '../../system/backing/backing.ts';
 import {type TimeStamps} from '../../system/backing/directory.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {times} from '../../system/times.ts';
+import {realClock} from '../../system/util/wait.ts';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {
 	decodeEntry,
@@ -18,18 +24,13 @@ import {type JournalFiles} from './ports.ts';
 const CHUNK_BYTES = 4 * FRAME_MAX_BYTES;
 /** Journals that are read concurrently. Each occupies a thread of libuv's pool while the mount hangs. */
 const CONCURRENT_READS = 4;
-/** All journals are listed and read every this many ticks: a node may have died before signalling a write. */
-const SWEEP_TICKS = 10;
+/** All journals are listed and read every this many ticks: a node may have died between an append and its touch. */
+const SWEEP_TICKS = 100;
 /**
  * With many journals the interval is this many ticks per journal, so that an idle node's load does not grow with the
  * cluster.
  */
-const SWEEP_TICKS_PER_JOURNAL = 3;
-/**
- * The interval is this many times longer while no writer has been announced since the last sweep. Only records that
- * change no file, such as those of rejected writes, can then be unsignalled.
- */
-const IDLE_SWEEP_FACTOR = 10;
+const SWEEP_TICKS_PER_JOURNAL = 30;
 
 interface Position {
 	/** Segments not yet read to their end, oldest first. */
@@ -39,6 +40,9 @@ interface Position {
 	last: string;
 	/** The segment, offset and length of the last damage that was reported. */
 	damage?: string;
+	/** When the last read began. The journal is active while that is before `activeUntilMs`. */
+	readMs: number;
+	activeUntilMs: number;
 }
 
 interface FollowerOptions {
@@ -46,8 +50,8 @@ interface FollowerOptions {
 	readonly files: () => JournalFiles | undefined;
 	/** Whether all servers are up and healed, so that polls may rely on any one brick. Default: false. */
 	readonly isHealed?: () => boolean;
-	/** Returns `Leases.idleVersion`. Default: unknown. */
-	readonly getIdleVersion?: (() => string | undefined) | undefined;
+	/** Monotonic, in ms. Default: the real clock. */
+	readonly now?: () => number;
 	/** Whether a node's journal is read only once instead of being tailed. True for this node's own journal. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
@@ -71,11 +75,10 @@ const confirmRemoved = async (files: JournalFiles, path: string): Promise<void> 
 /** Tracks a read position in each node's journal and polls for new entries. */
 export class JournalFollower {
 	readonly #options: FollowerOptions;
+	readonly #now: () => number;
 	readonly #positions = new Map<NodeUuid, Position>();
 	readonly #done = new Set<NodeUuid>();
 	#ticksSinceSweep = 0;
-	/** The result of `getIdleVersion` before the last sweep. */
-	#sweptVersion: string | undefined;
 	/** The times of the journal directory before the last successful tick; see `JournalWriter`. */
 	#times: TimeStamps | null = null;
 	#wasHealed = false;
@@ -83,6 +86,7 @@ export class JournalFollower {
 
 	constructor(options: FollowerOptions) {
 		this.#options = options;
+		this.#now = options.now ?? realClock.now;
 	}
 
 	/** Whether all journals have been read to their end once, so that further entries are new. */
@@ -92,24 +96,27 @@ export class JournalFollower {
 
 	/**
 	 * Reads new entries. Rejects if the filesystem cannot be read; the next tick resumes from the same position.
-	 * @param isFastPoll For extra polls between regular ticks: reads nothing unless the journal directory was touched.
+	 * @param isFastPoll For extra polls between regular ticks: without a touch, reads only one active journal, in turn.
 	 */
 	async tick(isFastPoll = false): Promise<void> {
 		const files = this.#options.files();
 		if (files === undefined) return;
 		const isHealed = this.#options.isHealed?.() === true;
-		const times = await files.readTimes(JOURNAL_DIRECTORY, !isHealed);
+		const stamps = await files.readTimes(JOURNAL_DIRECTORY, !isHealed);
 		const sweepTicks = Math.max(SWEEP_TICKS, SWEEP_TICKS_PER_JOURNAL * this.#positions.size);
-		const version = isHealed ? this.#options.getIdleVersion?.() : undefined;
-		const factor = version !== undefined && version === this.#sweptVersion ? IDLE_SWEEP_FACTOR : 1;
-		const isSweep = !isFastPoll && ++this.#ticksSinceSweep >= factor * sweepTicks;
+		const isSweep = !isFastPoll && ++this.#ticksSinceSweep >= sweepTicks;
 		// The ticks before a fault was noticed may have read a stale replica.
-		const mustList = !this.#isCaughtUp || times?.atime !== this.#times?.atime || isHealed !== this.#wasHealed;
+		const mustList =
+			!this.#isCaughtUp || stamps?.atime !== this.#times?.atime || isHealed !== this.#wasHealed;
 		if (mustList || isSweep) await this.#list(files, {isCached: !mustList});
-		else if (times?.mtime === this.#times?.mtime) return;
-		await this.#readAll(files, {revalidate: !isHealed, isProof: false});
-		if (mustList || isSweep) [this.#ticksSinceSweep, this.#sweptVersion] = [0, version];
-		[this.#times, this.#wasHealed] = [times, isHealed];
+		const active = [...this.#positions]
+			.filter(([, {readMs, activeUntilMs}]) => readMs < activeUntilMs)
+			.sort(([, a], [, b]) => a.readMs - b.readMs)
+			.slice(0, isFastPoll ? 1 : undefined);
+		const readsAll = mustList || isSweep || stamps?.mtime !== this.#times?.mtime;
+		await this.#read(files, readsAll ? this.#positions : active, {revalidate: !isHealed, isProof: false});
+		if (mustList || isSweep) this.#ticksSinceSweep = 0;
+		[this.#times, this.#wasHealed] = [stamps, isHealed];
 		this.#isCaughtUp = true;
 	}
 
@@ -122,7 +129,7 @@ export class JournalFollower {
 		if (files === undefined)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot read the journals: nothing is mounted');
 		await this.#list(files, {isCached: false});
-		await this.#readAll(files, {revalidate: true, isProof: true});
+		await this.#read(files, this.#positions, {revalidate: true, isProof: true});
 		this.#isCaughtUp = true;
 	}
 
@@ -140,7 +147,13 @@ export class JournalFollower {
 			for (const [i, node] of nodes.entries()) {
 				if (listings[i] === null) await confirmRemoved(files, getJournalDirectory(node));
 				const names = filterSegments(listings[i] ?? []);
-				const position = this.#positions.get(node) ?? {names: [], offset: 0, last: ''};
+				const position = this.#positions.get(node) ?? {
+					names: [],
+					offset: 0,
+					last: '',
+					readMs: 0,
+					activeUntilMs: 0,
+				};
 				this.#positions.set(node, position);
 				position.names = [...position.names, ...names.filter(each => each > position.last)];
 				position.last = names.at(-1) ?? position.last;
@@ -148,11 +161,12 @@ export class JournalFollower {
 		}
 	}
 
-	async #readAll(
+	async #read(
 		files: JournalFiles,
+		positions: Iterable<readonly [NodeUuid, Position]>,
 		{revalidate, isProof}: {readonly revalidate: boolean; readonly isProof: boolean},
 	): Promise<void> {
-		const unread = [...this.#positions].filter(([, {names}]) => names.length > 0);
+		const unread = [...positions].filter(([, {names}]) => names.length > 0);
 		while (unread.length > 0) {
 			const journals = unread.splice(0, CONCURRENT_READS);
 			const tails = journals.map(([node, {names, offset}]) => ({
@@ -161,9 +175,11 @@ export class JournalFollower {
 				// No later proof returns to a segment that has a successor, so its end must be the true one.
 				revalidate: revalidate || names.length > 1,
 			}));
+			const startMs = this.#now();
 			const chunks = await files.readTails(JOURNAL_DIRECTORY, tails, CHUNK_BYTES);
 			for (const [i, [node, position]] of journals.entries()) {
 				if (chunks[i] === null) await confirmRemoved(files, `${JOURNAL_DIRECTORY}/${tails[i]!.path}`);
+				position.readMs = startMs;
 				if (this.#consume(node, position, chunks[i] ?? Buffer.alloc(0), isProof))
 					unread.push([node, position]);
 			}
@@ -179,6 +195,7 @@ export class JournalFollower {
 		if (used > 0) {
 			this.#options.onEntries(node, payloads.map(decodeEntry));
 			position.offset += used;
+			position.activeUntilMs = this.#now() + times.periodicMs;
 			if (used < chunk.length || chunk.length === CHUNK_BYTES) return true;
 		} else if (rest !== 'end') {
 			const skipped = measureDamage(chunk);

@@ -19,6 +19,7 @@ import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {asMutation, mayWrite} from '../node.ts';
 import {BusyWriters} from './busy-writers.ts';
 import {readExpired} from './expired.ts';
 
@@ -46,8 +47,6 @@ export interface JournalOptions {
 	readonly counter: Pick<JournalCounter, 'start' | 'cleanly' | 'reserveAhead' | 'close'>;
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
-	/** Returns `Leases.idleVersion`. Default: unknown. */
-	readonly getIdleVersion?: () => string | undefined;
 	/**
 	 * Called with the records of all nodes, including this one, as they become known.
 	 * @param areNew False for the past records that are replayed after each start.
@@ -96,9 +95,10 @@ export class Journal {
 			run: Date.now(),
 			cleanly: counter.cleanly,
 			start: counter.start,
+			now: node.ports.now,
 			drain: () => overlay()?.records.drain() ?? [],
 			release: () => overlay()?.records.release(),
-			files: () => (this.#mayWrite() ? this.#files() : undefined),
+			files: () => (mayWrite(node, this.#stopping) ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
 			seenAtMs: () => this.#seenAtMs,
 			onRecords: records => {
@@ -111,7 +111,7 @@ export class Journal {
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			isHealed: () => node.ports.gate.isHealed,
-			getIdleVersion: options.getIdleVersion,
+			now: node.ports.now,
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {
@@ -159,7 +159,7 @@ export class Journal {
 			{atLeastEveryMs: () => (hasBacklog ? WRITE_DELAY_MS : Infinity), pauseMs: limitWrites},
 			async () => {
 				if (records !== undefined) void counter.reserveAhead(records.counter);
-				await this.#asMutation(async () => this.#writer.flush());
+				await asMutation(node, async () => this.#writer.flush(false));
 				hasBacklog = this.#writer.waiting > 0;
 				if (!hasBacklog) void wakeAfterPush();
 			},
@@ -182,8 +182,9 @@ export class Journal {
 
 	/** Writes all pending records for a request that waits for them. Tries until that request stops waiting. */
 	async flushForRequest(): Promise<void> {
-		const schedule = {intervalMs: WRITE_DELAY_MS, timeoutMs: RECORD_WAIT_MS, clock: this.#options.node.ports};
-		await pollUntil(async () => this.#asMutation(async () => this.#writer.flush()), schedule);
+		const {node} = this.#options;
+		const schedule = {intervalMs: WRITE_DELAY_MS, timeoutMs: RECORD_WAIT_MS, clock: node.ports};
+		await pollUntil(async () => asMutation(node, async () => this.#writer.flush()), schedule);
 	}
 
 	/**
@@ -271,7 +272,7 @@ export class Journal {
 	}
 
 	/**
-	 * Like `catchUp`, but reads nothing unless the journal directory was touched. Cheap enough to call ten times per
+	 * Like `catchUp`, but reads at most one journal unless their directory was touched. Cheap enough to call ten times per
 	 * second. Never rejects.
 	 * @returns Whether all journals have been read to their end once, so that further records are new.
 	 */
@@ -295,9 +296,9 @@ export class Journal {
 	 * @returns undefined if writes are not allowed now.
 	 */
 	async writing<T>(write: (files: JournalFiles) => Promise<T>): Promise<T | undefined> {
-		const files = this.#files();
-		if (files === undefined || !this.#mayWrite()) return undefined;
-		return this.#asMutation(async () => write(files));
+		const [{node}, files] = [this.#options, this.#files()];
+		if (files === undefined || !mayWrite(node, this.#stopping)) return undefined;
+		return asMutation(node, async () => write(files));
 	}
 
 	async #whenReadable<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
@@ -312,32 +313,6 @@ export class Journal {
 	#files(): JournalFiles | undefined {
 		const backing = this.#options.node.current?.backingFor('journal');
 		return backing && bindJournalFiles(backing);
-	}
-
-	/**
-	 * Records are written only through the mount for which the write gate is open (invariant P1). During shutdown,
-	 * records of changes that were already acknowledged are still written.
-	 */
-	#mayWrite(): boolean {
-		const {current, ports} = this.#options.node;
-		const {state, generation} = ports.gate.view();
-		return (
-			current !== undefined && (this.#stopping || (state === 'open' && generation === current.generation))
-		);
-	}
-
-	/**
-	 * Counts the write as an in-flight mutation, like a user's write, so that a change of the server set drains it
-	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
-	 */
-	async #asMutation<T>(write: () => Promise<T>): Promise<T> {
-		const {gate} = this.#options.node.ports;
-		const admitted = gate.enter(0) !== 0;
-		try {
-			return await write();
-		} finally {
-			if (admitted) gate.exit();
-		}
 	}
 
 	async #follow(isFastPoll = false): Promise<void> {

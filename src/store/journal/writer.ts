@@ -2,6 +2,7 @@
 import pLimit from 'p-limit';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {succeeds} from '../../system/backing/files.ts';
+import {times} from '../../system/times.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {
 	decodeEntry,
@@ -39,6 +40,8 @@ export interface JournalWriterOptions {
 	readonly cleanly: boolean;
 	/** This run's counters start after this value. Lower ones belong to unwritten records of a killed hekafsd. */
 	readonly start: number;
+	/** Monotonic, in ms. */
+	readonly now: () => number;
 	/** Returns the records queued since the last call. */
 	readonly drain: () => readonly Buffer[];
 	/** Called once all drained records are written. */
@@ -58,9 +61,17 @@ export interface JournalWriterOptions {
 interface Segment {
 	readonly path: string;
 	size: number;
-	/** Whether the atime of the journal directory has been set since the segment was created. */
-	isSignalled: boolean;
+	/** Until when other nodes find an append without a touch; see follower.ts. 0 while they may not know the segment. */
+	activeUntilMs: number;
+	/** Whether the journal directory has been touched since the last append. */
+	isTouched: boolean;
 }
+
+/** Makes other nodes read the journals (mtime), and list them for a new segment (atime). Returns whether that has succeeded. */
+const touch = async (files: JournalFiles, segment: Segment): Promise<boolean> =>
+	(segment.isTouched = await succeeds(
+		files.touch(JOURNAL_DIRECTORY, segment.activeUntilMs === 0 ? 'both' : 'mtime'),
+	));
 
 /** Appends this node's records to its journal, and rotates and prunes the segments. */
 export class JournalWriter {
@@ -99,11 +110,15 @@ export class JournalWriter {
 
 	/**
 	 * Writes all pending records. Concurrent calls are serialized. Never rejects.
+	 * @param isAwaited Whether the next poll of every node must find all records. That needs a touch, also for version
+	 *   0.4.0, which does not poll active journals.
 	 * @returns Whether that has succeeded. `waiting` does not tell, because the next call may have drained newer records.
 	 */
-	async flush(): Promise<boolean> {
+	async flush(isAwaited = true): Promise<boolean> {
 		return this.#flushLock(async () => {
 			await this.#flush();
+			const [files, segment] = [this.#options.files(), this.#segment];
+			if (isAwaited && files !== undefined && segment?.isTouched === false) await touch(files, segment);
 			return this.#pending.length === 0;
 		});
 	}
@@ -172,10 +187,11 @@ export class JournalWriter {
 		)
 			payloads.push(encodeSeen(seen));
 		for (const record of records) payloads.push(encodeRecord(record));
+		const startMs = this.#options.now();
 		segment.size = await files.append(segment.path, encodeFrames(payloads), FILE_MODE);
-		// Other nodes read when the mtime changes, and list when the atime does. If this fails, their next sweep does both.
-		if (await succeeds(files.touch(JOURNAL_DIRECTORY, segment.isSignalled ? 'mtime' : 'both')))
-			segment.isSignalled = true;
+		segment.isTouched = false;
+		if (this.#options.now() < segment.activeUntilMs || (await touch(files, segment)))
+			segment.activeUntilMs = startMs + times.periodicMs;
 		this.#lastSeenVector = seen;
 		this.#cleanly = true;
 		this.#last = batch.at(-1)!.counter;
@@ -216,7 +232,12 @@ export class JournalWriter {
 			await retainExpired(files, directory, name).catch(this.#options.onProblem);
 			await files.remove(`${directory}/${name}`);
 		}
-		this.#segment = {path: `${directory}/${segmentName(first, names)}`, size: 0, isSignalled: false};
+		this.#segment = {
+			path: `${directory}/${segmentName(first, names)}`,
+			size: 0,
+			activeUntilMs: 0,
+			isTouched: true,
+		};
 		this.#lastSeenVector = undefined;
 		return this.#segment;
 	}

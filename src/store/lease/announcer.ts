@@ -4,6 +4,7 @@ import createDebug from 'debug';
 import {LRUCache} from 'lru-cache';
 import pLimit from 'p-limit';
 import {HekafsError} from '../../system/errors.ts';
+import {times} from '../../system/times.ts';
 import {type Clock, sleep, pollUntil} from '../../system/util/wait.ts';
 import {type AnnouncementTable, ANNOUNCEMENTS_MAX, type AnnouncementRow} from './announcement-table.ts';
 import {
@@ -26,7 +27,7 @@ export const IDLE_MS = 200;
  * neither waits nor ends the leases of other nodes. After a pause of more than LINGER_MAX_MS, it does not.
  */
 const LINGER_FACTOR = 2.5;
-export const LINGER_MAX_MS = 12_000;
+export const LINGER_MAX_MS = times.periodicMs;
 const TICK_MS = 50;
 /** The interval while all announcements linger, and while the directory cannot be written. */
 const SLOW_TICK_MS = 500;
@@ -106,7 +107,7 @@ export class Announcer {
 		this.#options = options;
 	}
 
-	/** Whether an announcement is in use, so that a renewal or a withdrawal will flush the history. */
+	/** Whether an announcement is in use, so that a later renewal or the withdrawal will flush the history. */
 	get isAnnounced(): boolean {
 		return [...this.#own].some(({row, isClosed}) => row !== undefined && !isClosed);
 	}
@@ -295,7 +296,9 @@ export class Announcer {
 	async #renew(directory: WritersDirectory, expiring: readonly OwnAnnouncement[]): Promise<void> {
 		const {announcements, clock, history, onAnnounced} = this.#options;
 		const flushedMs = history.clock.now();
-		const isWritten = await history.flush();
+		// An append costs the servers as much as the change itself, so a periodic writer collects its events.
+		const isDue = expiring.some(({writtenMs}) => Math.abs(flushedMs - writtenMs) >= times.fallbackMs);
+		const isWritten = isDue && (await history.flush());
 		for (const each of expiring) {
 			if (isWritten) each.writtenMs = flushedMs;
 			const untilMs = clock.now() + ANNOUNCEMENT_VALID_MS;

@@ -210,11 +210,6 @@ export class Leases {
 		return mirror.listOutdatedPaths();
 	}
 
-	/** Identifies the state that `readBasis` has last read; undefined if a writer was announced then. */
-	get idleVersion(): string | undefined {
-		return this.#idleState && `${this.#idleState.version} ${this.#idleState.scanStamp}`;
-	}
-
 	/** See `Announcer.isAnnounced`. */
 	get isAnnounced(): boolean {
 		return this.#announcer.isAnnounced;

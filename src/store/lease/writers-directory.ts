@@ -18,6 +18,7 @@ import {
 	STAMP_LOOKUPS,
 	SCOPES_NAME,
 } from './protocol.ts';
+import {type LeaseTable} from './table.ts';
 
 const WRITERS = `${METADATA_DIRECTORY}/${WRITERS_NAME}`;
 const LOCK_FILE = `${WRITERS}.lock`;
@@ -74,27 +75,31 @@ export type WritersBinder = (backing: Backing) => WritersDirectory;
 /**
  * Binds the operations to a private mount.
  * @param track As `LeaseTable.trackStampRequest`.
+ * @param isHealed Otherwise the checks for spurious ENOENT also list the parent directory, and are not tracked.
  */
 export const bindWritersDirectory = (
 	backing: Backing,
-	track?: () => Disposable | undefined,
+	track?: () => ReturnType<LeaseTable['trackStampRequest']> | undefined,
+	isHealed = (): boolean => false,
 ): WritersDirectory => {
 	const files = bindBackingCalls(backing, () => LIMIT.timeoutMs);
-	const atPath = async <T>(path: string, use: (fullPath: string) => Promise<T>): Promise<T> => {
-		const tracked = async (run: () => Promise<T>): Promise<T> => {
-			using _request = track?.();
-			return await run();
-		};
+	const atPath = async <T>(
+		path: string,
+		use: (fullPath: string, isAlone: boolean) => Promise<T>,
+	): Promise<T> => {
 		// The outer count includes the walk to the parent directory, and the inner one outlasts a timeout.
-		return tracked(async () =>
-			runAtPath(backing, path, async fullPath => tracked(async () => use(fullPath)), LIMIT),
-		);
+		using outer = track?.();
+		const tracked = async (fullPath: string): Promise<T> => {
+			using _inner = track?.();
+			return await use(fullPath, outer?.isAlone === true && isHealed());
+		};
+		return await runAtPath(backing, path, tracked, LIMIT);
 	};
 	/** Returns null if the file is missing. */
 	const stat = async (path: string): Promise<Buffer | null> =>
-		atPath(path, async fullPath => {
+		atPath(path, async (fullPath, isAlone) => {
 			const statx = Buffer.alloc(STATX_SIZE);
-			for (let i = 0; i < STAMP_LOOKUPS; i++) {
+			for (let i = 0; i < (isAlone ? 1 : STAMP_LOOKUPS); i++) {
 				const result = await pooled.statx(AT_FDCWD, cstring(fullPath), AT.STATX_DONT_SYNC, statx);
 				if (result === Errno.ENOENT) return null;
 				orThrow(result, 'statx');

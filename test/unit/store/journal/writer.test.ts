@@ -23,6 +23,7 @@ import {
 	SEGMENTS_MAX,
 } from '../../../../src/store/journal/format.ts';
 import {type NodeUuid} from '../../../../src/membership/ids.ts';
+import {times} from '../../../../src/system/times.ts';
 import {MemoryJournal, makeJournalRecord, makeFileState} from '../../../support/memory-journal.ts';
 import {uuidOf} from '../../../support/sets.ts';
 import {readExpired} from '../../../../src/store/journal/expired.ts';
@@ -36,12 +37,13 @@ const createWriter = (
 	const ring: Buffer[] = [];
 	const written: JournalRecord[] = [];
 	const problems: unknown[] = [];
-	const state = {files, released: 0, seenAtMs: 0};
+	const state = {files, released: 0, seenAtMs: 0, nowMs: 0};
 	const writer = new JournalWriter({
 		node: over.node ?? NODE,
 		run: 1_700_000_000_000,
 		cleanly: over.cleanly ?? true,
 		start: over.start ?? 0,
+		now: () => state.nowMs,
 		drain: () => ring.splice(0),
 		release: () => (state.released = written.length),
 		files: () => state.files,
@@ -315,61 +317,83 @@ test('follower: reports damage to any byte of a frame, and reads the records aft
 	}
 });
 
-test('follower: reads the journals after a write, and periodically without one', async t => {
+/** Follows two writers on a clock that the test sets. */
+const followTwoWriters = () => {
 	const files = new MemoryJournal();
-	const {writer, push} = createWriter(files);
+	const writers = [1, 2].map(i => createWriter(files, {node: uuidOf(i)}));
 	const read: number[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
+		now: () => writers[0]!.state.nowMs,
 		onlyOnce: () => false,
 		onEntries: (_, entries) => read.push(...countersIn(entries)),
 	});
-	push(makeJournalRecord(1));
-	await writer.flush();
-	for (let i = 0; i < 5; i++) await follower.tick();
-	const before = files.readCount;
-	for (let i = 0; i < 4; i++) await follower.tick();
-	t.is(files.readCount, before);
-	push(makeJournalRecord(2));
-	await writer.flush();
-	await follower.tick();
-	t.deepEqual(read, [1, 2]);
+	const advance = (ms: number): void => writers.forEach(({state}) => (state.nowMs += ms));
+	const write = async (counter: number, {writer, push} = writers[0]!): Promise<void> => {
+		push(makeJournalRecord(counter));
+		await writer.flush(false);
+	};
+	const countTouches = async (): Promise<number> => Number((await files.readTimes()).mtime);
+	return {files, writers, read, follower, advance, write, countTouches};
+};
 
-	// A node that fails to signal its write.
-	files.touch = async () => Promise.reject(new Error('no quorum'));
-	push(makeJournalRecord(3));
-	await writer.flush();
-	for (let i = 0; i < 11; i++) await follower.tick();
-	t.deepEqual(read, [1, 2, 3]);
+test('follower: finds a periodic append without a touch, however late it polls, and then stops reading', async t => {
+	const {files, read, follower, advance, write, countTouches} = followTwoWriters();
+	await write(1);
+	await follower.tick();
+	advance(times.periodicMs - 1);
+	await follower.tick();
+	await write(2);
+	advance(10 * times.periodicMs);
+	await follower.tick();
+	t.deepEqual([read, await countTouches()], [[1, 2], 1]);
+	advance(times.periodicMs);
+	files.readCount = 0;
+	for (let i = 0; i < 5; i++) await follower.tick();
+	t.is(files.readCount, 1);
+	await write(3);
+	await follower.tick();
+	t.deepEqual([read, await countTouches()], [[1, 2, 3], 2]);
 });
 
-test('follower: looks for unsignalled records rarely until a writer has been announced', async t => {
-	const files = new MemoryJournal();
-	const {writer, push} = createWriter(files);
-	const read: number[] = [];
-	let version: string | undefined = 'first';
-	const follower = new JournalFollower({
-		files: () => files,
-		isHealed: () => true,
-		getIdleVersion: () => version,
-		onlyOnce: () => false,
-		onEntries: (_, entries) => read.push(...countersIn(entries)),
-	});
-	const countTicksUntilRead = async (counter: number): Promise<number> => {
-		push(makeJournalRecord(counter));
-		await writer.flush();
-		let ticks = 0;
-		for (; !read.includes(counter) && ticks < 1000; ticks++) await follower.tick();
-		return ticks;
-	};
-	t.is(await countTicksUntilRead(1), 1);
+test('touches after an append that ends too late, after a failed touch, and once for a caller that waits', async t => {
+	const {files, writers, advance, write, countTouches} = followTwoWriters();
+	const [append, touch] = [files.append.bind(files), files.touch.bind(files)];
+	await write(1);
+	files.append = async (...args) => append(...args).finally(() => advance(times.periodicMs));
+	await write(2);
+	t.is(await countTouches(), 2);
+	files.append = append;
 	files.touch = async () => Promise.reject(new Error('no quorum'));
-	t.is(await countTicksUntilRead(2), 100);
-	version = 'second';
-	t.is(await countTicksUntilRead(3), 10);
-	version = undefined;
-	t.is(await countTicksUntilRead(4), 10);
-	t.is(await countTicksUntilRead(5), 10);
+	await write(3);
+	files.touch = touch;
+	for (const counter of [4, 5]) await write(counter);
+	t.is(await countTouches(), 3);
+	for (let i = 0; i < 2; i++) await writers[0]!.writer.flush();
+	t.is(await countTouches(), 4);
+});
+
+test('follower: fast polls read one active journal each, in turn', async t => {
+	const {files, writers, read, follower, advance, write} = followTwoWriters();
+	for (const [i, writer] of writers.entries()) await write(1 + i, writer);
+	await follower.tick();
+	for (const [i, writer] of writers.entries()) await write(3 + i, writer);
+	files.readCount = 0;
+	for (let i = 0; i < 2; i++) {
+		advance(100);
+		await follower.tick(true);
+	}
+	t.deepEqual([read, files.readCount], [[1, 2, 3, 4], 2]);
+});
+
+test('follower: a sweep finds the records of a node that has died before its touch', async t => {
+	const {files, read, follower, write} = followTwoWriters();
+	await follower.tick();
+	files.touch = async () => Promise.reject(new Error('no quorum'));
+	await write(1);
+	let ticks = 0;
+	for (; read.length === 0 && ticks < 1000; ticks++) await follower.tick();
+	t.is(ticks, 100);
 });
 
 test('follower: does no more idle reads in a large cluster than in a small one', async t => {
@@ -380,14 +404,16 @@ test('follower: does no more idle reads in a large cluster than in a small one',
 			push(makeJournalRecord(1));
 			await writer.flush();
 		}
+		let nowMs = 0;
 		const follower = new JournalFollower({
 			files: () => files,
+			now: () => (nowMs += times.periodicMs),
 			onlyOnce: () => false,
 			onEntries: () => undefined,
 		});
 		for (let i = 0; i < 2; i++) await follower.tick();
 		const before = files.readCount;
-		for (let i = 0; i < 600; i++) await follower.tick();
+		for (let i = 0; i < 6000; i++) await follower.tick();
 		return files.readCount - before;
 	};
 	t.is(await countIdleReads(50), await countIdleReads(4));
@@ -448,7 +474,7 @@ test('follower: an append costs one read and no listing', async t => {
 	files.listCached = async () => Promise.reject(new Error('unexpected listing'));
 	files.readCount = 0;
 	await write(2);
-	for (let i = 0; i < 3; i++) await follower.tick();
+	await follower.tick();
 	t.deepEqual([read, files.readCount], [[1, 2], 1]);
 });
 

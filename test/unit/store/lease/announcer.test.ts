@@ -11,6 +11,7 @@ import {
 	parseAnnouncement,
 } from '../../../../src/store/lease/protocol.ts';
 import {readAnnouncedPeriods} from '../../../../src/store/lease/stale-announcements.ts';
+import {times} from '../../../../src/system/times.ts';
 import {sleep} from '../../../../src/system/util/wait.ts';
 import {createMemoryWriter, LONG_MS, scopeOf, MemoryWriters} from '../../../support/memory-writers.ts';
 
@@ -185,19 +186,25 @@ test('does not wait for an announcement that hangs in a replaced mount', async t
 	t.deepEqual([covers(), volume.names.size], [false, 0]);
 });
 
-test('a renewal moves the start of the announced period only if the history has been written', async t => {
+test('renewals write the history rarely, and only then move the start of the announced period', async t => {
 	const {clock, directory, state, hold} = createMemoryWriter();
-	await hold();
-	const renew = async (isWritten: boolean): Promise<AnnouncedPeriod> => {
-		state.flushHistory = async () => Promise.resolve(isWritten);
-		await clock.advance(ANNOUNCEMENT_VALID_MS * 0.6);
+	let [flushes, isWritable] = [0, true];
+	state.flushHistory = async () => Promise.resolve(++flushes > 0 && isWritable);
+	const advance = async (ms: number): Promise<AnnouncedPeriod> => {
+		await clock.advance(ms);
 		return (await readAnnouncedPeriods(directory, await directory.list()))[0]!;
 	};
-	const startMs = clock.now();
-	const [first, second] = [await renew(true), await renew(false)];
-	t.true(first.fromMs > startMs);
-	t.is(second.fromMs, first.fromMs);
-	t.true(second.untilMs > first.untilMs);
+	await hold();
+	const [created, deferred] = [await advance(0), await advance(times.fallbackMs - ANNOUNCEMENT_VALID_MS / 2)];
+	t.deepEqual([flushes, Math.floor(deferred.fromMs)], [0, created.fromMs]);
+	const written = await advance(ANNOUNCEMENT_VALID_MS);
+	t.is(flushes, 1);
+	t.true(written.fromMs >= created.fromMs + times.fallbackMs);
+	isWritable = false;
+	const failed = await advance(times.fallbackMs + ANNOUNCEMENT_VALID_MS);
+	t.true(flushes > 2, 'each renewal repeats a failed flush');
+	t.is(failed.fromMs, written.fromMs);
+	t.true(failed.untilMs > written.untilMs);
 });
 
 for (const [outcome, isWritten, waitMs] of [
