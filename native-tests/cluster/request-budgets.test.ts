@@ -35,10 +35,10 @@ const BUDGETS = {
 	'quiet reading': {perOperation: 1, perSecond: 300},
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
-	'periodic overwrite': {perOperation: 140, perSecond: 40},
-	'burst of create': {perOperation: 100, perSecond: 100},
-	'burst of overwrite': {perOperation: 70, perSecond: 100},
-	'burst of replace': {perOperation: 115, perSecond: 100},
+	'periodic overwrite': {perOperation: 110, perSecond: 25},
+	'burst of create': {perOperation: 75, perSecond: 80},
+	'burst of overwrite': {perOperation: 65, perSecond: 80},
+	'burst of replace': {perOperation: 105, perSecond: 80},
 } as const;
 
 /**
