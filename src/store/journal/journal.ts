@@ -3,7 +3,13 @@ import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
-import {type SegmentItem, type JournalRecord, encodeRecord, getJournalDirectory} from './format.ts';
+import {
+	type SegmentItem,
+	type JournalRecord,
+	encodeRecord,
+	getJournalDirectory,
+	RECORD_WAIT_MS,
+} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
@@ -12,7 +18,8 @@ import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} 
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
-import {withTimeout} from '../../system/util/wait.ts';
+import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {asMutation, mayWrite} from '../node.ts';
 import {BusyWriters} from './busy-writers.ts';
 import {readExpired} from './expired.ts';
 
@@ -42,8 +49,6 @@ export interface JournalOptions {
 	readonly overlay: () => JournalOverlay | undefined;
 	/** As in `JournalWriterOptions`. */
 	readonly clockOffsetMs?: () => number;
-	/** Returns `Leases.idleVersion`. Default: unknown. */
-	readonly getIdleVersion?: () => string | undefined;
 	/**
 	 * Called with the records of all nodes, including this one, as they become known.
 	 * @param areNew False for the past records that are replayed after each start.
@@ -92,9 +97,10 @@ export class Journal {
 			run: Date.now(),
 			cleanly: counter.cleanly,
 			start: counter.start,
+			now: node.ports.now,
 			drain: () => overlay()?.records.drain() ?? [],
 			release: () => overlay()?.records.release(),
-			files: () => (this.#mayWrite() ? this.#files() : undefined),
+			files: () => (mayWrite(node, this.#stopping) ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
 			clockOffsetMs: options.clockOffsetMs,
 			seenAtMs: () => this.#seenAtMs,
@@ -108,7 +114,7 @@ export class Journal {
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			isHealed: () => node.ports.gate.isHealed,
-			getIdleVersion: options.getIdleVersion,
+			now: node.ports.now,
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {
@@ -144,9 +150,8 @@ export class Journal {
 
 	/** Starts the background tasks. */
 	start(): void {
-		const {node, overlay} = this.#options;
+		const {node, overlay, counter} = this.#options;
 		const records = overlay()?.records;
-		if (records !== undefined) void this.#writeOnDemand(records);
 		let hasBacklog = false;
 		const wakeAfterPush = async (): Promise<void> => {
 			await records?.untilPushed();
@@ -156,7 +161,8 @@ export class Journal {
 			'write the journal',
 			{atLeastEveryMs: () => (hasBacklog ? WRITE_DELAY_MS : Infinity), pauseMs: limitWrites},
 			async () => {
-				await this.#write();
+				if (records !== undefined) void counter.reserveAhead(records.counter);
+				await asMutation(node, async () => this.#writer.flush(false));
 				hasBacklog = this.#writer.waiting > 0;
 				if (!hasBacklog) void wakeAfterPush();
 			},
@@ -175,6 +181,13 @@ export class Journal {
 	/** Writes all pending records. Gives up after 3 s. */
 	async flush(): Promise<void> {
 		await withTimeout(this.#writer.flush(), FLUSH_TIMEOUT_MS, () => undefined, this.#options.node.ports);
+	}
+
+	/** Writes all pending records for a request that waits for them. Tries until that request stops waiting. */
+	async flushForRequest(): Promise<void> {
+		const {node} = this.#options;
+		const schedule = {intervalMs: WRITE_DELAY_MS, timeoutMs: RECORD_WAIT_MS, clock: node.ports};
+		await pollUntil(async () => asMutation(node, async () => this.#writer.flush()), schedule);
 	}
 
 	/**
@@ -262,7 +275,7 @@ export class Journal {
 	}
 
 	/**
-	 * Like `catchUp`, but reads nothing unless the journal directory was touched. Cheap enough to call ten times per
+	 * Like `catchUp`, but reads at most one journal unless their directory was touched. Cheap enough to call ten times per
 	 * second. Never rejects.
 	 * @returns Whether all journals have been read to their end once, so that further records are new.
 	 */
@@ -286,9 +299,9 @@ export class Journal {
 	 * @returns undefined if writes are not allowed now.
 	 */
 	async writing<T>(write: (files: JournalFiles) => Promise<T>): Promise<T | undefined> {
-		const files = this.#files();
-		if (files === undefined || !this.#mayWrite()) return undefined;
-		return this.#asMutation(async () => write(files));
+		const [{node}, files] = [this.#options, this.#files()];
+		if (files === undefined || !mayWrite(node, this.#stopping)) return undefined;
+		return asMutation(node, async () => write(files));
 	}
 
 	async #whenReadable<T>(read: (files: JournalFiles) => Promise<T>): Promise<T> {
@@ -303,49 +316,6 @@ export class Journal {
 	#files(): JournalFiles | undefined {
 		const backing = this.#options.node.current?.backingFor('journal');
 		return backing && bindJournalFiles(backing);
-	}
-
-	/**
-	 * Records are written only through the mount for which the write gate is open (invariant P1). During shutdown,
-	 * records of changes that were already acknowledged are still written.
-	 */
-	#mayWrite(): boolean {
-		const {current, ports} = this.#options.node;
-		const {state, generation} = ports.gate.view();
-		return (
-			current !== undefined && (this.#stopping || (state === 'open' && generation === current.generation))
-		);
-	}
-
-	async #write(): Promise<void> {
-		const records = this.#options.overlay()?.records;
-		if (records !== undefined) void this.#options.counter.reserveAhead(records.counter);
-		const request = records?.asked;
-		await this.#asMutation(async () => this.#writer.flush());
-		if (request !== undefined && this.#writer.waiting === 0) records!.written(request);
-	}
-
-	/** Writes at once whenever an operation waits for its record to reach the journal. */
-	async #writeOnDemand(records: JournalOverlay['records']): Promise<void> {
-		for (let request = 0; !this.#stopping;) {
-			await records.untilAsked(request);
-			request = records.asked;
-			await this.#write();
-		}
-	}
-
-	/**
-	 * Counts the write as an in-flight mutation, like a user's write, so that a change of the server set drains it
-	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
-	 */
-	async #asMutation<T>(write: () => Promise<T>): Promise<T> {
-		const {gate} = this.#options.node.ports;
-		const admitted = gate.enter(0) !== 0;
-		try {
-			return await write();
-		} finally {
-			if (admitted) gate.exit();
-		}
 	}
 
 	async #follow(isFastPoll = false): Promise<void> {
