@@ -1,5 +1,4 @@
 /** Wires the transfers that give a new node its first mirror, and a new server its brick, and the inspection of the bricks. */
-import path from 'node:path';
 import {describeError, HekafsError} from '../system/errors.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type GlusterPorts} from '../heal/gluster-ports.ts';
@@ -51,7 +50,11 @@ export const createSeedDownload =
 
 /** Creates the receiver of a brick, and has it remove the copy of an interrupted `serve`. */
 export const createBrickReceiver = (
-	{brickDir, writeWaitMs}: {readonly brickDir: string; readonly writeWaitMs: number},
+	{
+		brickDir,
+		run,
+		writeWaitMs,
+	}: {readonly brickDir: string; readonly run: string; readonly writeWaitMs: number},
 	client: PeerClient,
 	gluster: GlusterPorts,
 	listReports: () => readonly StatusReport[],
@@ -59,6 +62,7 @@ export const createBrickReceiver = (
 ): BrickReceiver => {
 	const receiver = new BrickReceiver({
 		brickDirectory: brickDir,
+		runDirectory: run,
 		writeWaitMs,
 		// A tree that is too large to be mirrored has a problem instead of a count.
 		isWorthwhile: () =>
@@ -85,11 +89,11 @@ export const createInspectSender =
 
 /** Creates the handlers that send this node's mirror and brick. */
 export const createSeedHandlers = (
-	config: {readonly state: string},
+	config: {readonly state: string; readonly run: string},
 	node: ControllerState,
 	getMirror: () => Mirror | undefined,
 ): RouteHandlers['seeds'] => {
-	const sender = new BrickSender(path.join(config.state, 'seed'), () => node.state);
+	const sender = new BrickSender(config, () => node.state);
 	// A leftover only takes space.
 	sender.removeExpired(0).catch(() => undefined);
 	return {

@@ -3,13 +3,20 @@
  * so only subprocesses may use this; the daemon uses brick-tree.ts. Failures are thrown as system errors.
  */
 import {orThrow} from '../system/backing/files.ts';
-import {procFdPath} from '../system/posix/blocking.ts';
-import {Errno} from '../system/posix/errno.ts';
-import {close, O, openat} from '../system/posix/files.ts';
+import {procFdPath, reopen} from '../system/posix/blocking.ts';
+import {Errno, isErrno} from '../system/posix/errno.ts';
+import {close, O, openat, pread} from '../system/posix/files.ts';
 import {AT, cstring, type CString, EMPTY_PATH, toCString} from '../system/posix/libc.ts';
-import {getdents64, parseDirents} from '../system/posix/names.ts';
-import {S_IFDIR, S_IFREG, statx, STATX_SIZE, getFileType} from '../system/posix/statx.ts';
-import {fgetxattr, flistxattr, getxattr, listxattr, XATTR_SIZE_MAX} from '../system/posix/xattr.ts';
+import {getdents64, parseDirents, readlinkat} from '../system/posix/names.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG, STATX, statx, STATX_SIZE, getFileType} from '../system/posix/statx.ts';
+import {
+	fgetxattr,
+	flistxattr,
+	getxattr,
+	listxattr,
+	type Xattr,
+	XATTR_SIZE_MAX,
+} from '../system/posix/xattr.ts';
 import {type BytePath, assumeBytePath} from '../system/util/byte-path.ts';
 
 /** An open entry of a brick. */
@@ -23,11 +30,18 @@ export interface BrickEntry {
 
 const DOT = cstring('.');
 const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
-const shortList = scratch.subarray(0, 1024);
+const CHUNK_BYTES = 1 << 18;
+/** Most values and lists of xattrs fit. The kernel allocates and clears a buffer of the requested size. */
+const shortScratch = scratch.subarray(0, 512);
 
 /** Whether a call failed because the name was removed or replaced meanwhile. */
-const isGone = (result: number): boolean =>
+export const isGone = (result: number): boolean =>
 	result === Errno.ENOENT || result === Errno.ENOTDIR || result === Errno.ELOOP;
+
+/** Handles a failed call by throwing the system error, unless the name was removed or replaced. */
+export const throwUnlessGone = (errno: Errno): void => {
+	if (!isGone(errno)) orThrow(errno, 'cannot read an entry');
+};
 
 /**
  * Calls `use` with a descriptor, and closes it.
@@ -60,53 +74,85 @@ export const withEntry = <T>(
 	withOpened(openat(directory, toCString(name), O.PATH | O.NOFOLLOW | O.CLOEXEC), fd => use(statEntry(fd)));
 
 /**
- * Like `withEntry`, but opens a file or directory for reading, which is faster if every entry is read. If the name is
- * replaced during the call, the attributes may be those of the previous file.
+ * Opens an entry of an open directory. A file or directory is opened for reading, which is faster than `withEntry` if
+ * every entry is read. If the name is replaced during the call, the attributes may be those of the previous file.
+ * @returns An entry whose descriptor the caller must close, or a negative errno.
  */
-export const withReadableEntry: typeof withEntry = (directory, name, use) => {
-	const cName = Buffer.from(`${name}\0`, 'latin1');
+export const openEntry = (directory: number, name: BytePath): BrickEntry | Errno => {
+	const cName = toCString(name);
 	const attributes = Buffer.allocUnsafe(STATX_SIZE);
 	const found = statx(directory, cName, AT.SYMLINK_NOFOLLOW, attributes);
-	if (isGone(found)) return undefined;
-	orThrow(found, 'statx');
+	if (isErrno(found)) return found;
 	// Opening a device or a FIFO has side effects.
 	const isPathOnly = ![S_IFREG, S_IFDIR].includes(getFileType(attributes));
 	const flags = isPathOnly ? O.PATH : O.RDONLY | O.NONBLOCK | O.NOATIME | O.NOCTTY;
-	return withOpened(openat(directory, cName, flags | O.NOFOLLOW | O.CLOEXEC), fd =>
-		use({fd, isPathOnly, attributes}),
-	);
+	const fd = openat(directory, cName, flags | O.NOFOLLOW | O.CLOEXEC);
+	return isErrno(fd) ? fd : {fd, isPathOnly, attributes};
 };
 
-/** Lists an open directory, unsorted and without `.` and `..`. A removed directory is empty. */
-export const listNames = (directory: number): BytePath[] => {
+/**
+ * Lists an open directory, unsorted and without `.` and `..`. A removed directory is empty.
+ * @param onError Unless it throws, the names that were read before the error are returned.
+ */
+export const listNames = (directory: number, onError = throwUnlessGone): BytePath[] => {
 	// A name that is removed and created again can be listed twice.
 	const names = new Set<BytePath>();
 	withOpened(openat(directory, DOT, O.RDONLY | O.CLOEXEC), fd => {
-		for (let size; (size = getdents64(fd, scratch)) !== 0 && !isGone(size);)
-			for (const [name] of parseDirents(scratch, orThrow(size, 'getdents')))
-				names.add(assumeBytePath(name.toString('latin1')));
+		let size;
+		while ((size = getdents64(fd, scratch)) > 0)
+			for (const [name] of parseDirents(scratch, size)) names.add(assumeBytePath(name.toString('latin1')));
+		if (isErrno(size)) onError(size);
 	});
 	return [...names].filter(name => name !== '.' && name !== '..');
 };
 
-/** Returns the NUL-terminated names of an entry's xattrs, decoded as Latin-1. */
-export const listXattrs = ({fd, isPathOnly}: BrickEntry): string => {
-	const list = (into: Buffer): number =>
-		isPathOnly ? listxattr(procFdPath(fd), into) : flistxattr(fd, into);
-	const first = list(shortList);
-	return scratch.toString('latin1', 0, orThrow(first === Errno.ERANGE ? list(scratch) : first, 'listxattr'));
+/** Runs a getxattr or listxattr call into `scratch`. Returns the size, or a negative errno. */
+const fillScratch = (call: (into: Buffer) => number): number => {
+	const size = call(shortScratch);
+	return size === Errno.ERANGE ? call(scratch) : size;
 };
 
-/** Returns an xattr's value, valid until the next call of this module; undefined if it is not set or exceeds `maxBytes`. */
-export const readXattr = (
-	{fd, isPathOnly}: BrickEntry,
-	name: CString,
-	maxBytes = XATTR_SIZE_MAX,
-): Buffer | undefined => {
-	// The kernel allocates and clears a buffer of the requested size.
-	const into = scratch.subarray(0, maxBytes);
-	const size = isPathOnly ? getxattr(procFdPath(fd), name, into) : fgetxattr(fd, name, into);
-	return size === Errno.ENODATA || size === Errno.ERANGE
-		? undefined
-		: scratch.subarray(0, orThrow(size, 'getxattr'));
+/** Returns an xattr's value; undefined if it is not set. */
+export const readXattr = ({fd, isPathOnly}: BrickEntry, name: CString): Buffer | undefined => {
+	const size = fillScratch(into =>
+		isPathOnly ? getxattr(procFdPath(fd), name, into) : fgetxattr(fd, name, into),
+	);
+	return size === Errno.ENODATA ? undefined : Buffer.from(scratch.subarray(0, orThrow(size, 'getxattr')));
 };
+
+/** Reads the xattrs whose names, decoded as Latin-1, match a pattern. They are sorted by name. */
+export const readXattrs = (entry: BrickEntry, pattern: RegExp): readonly Xattr[] => {
+	const {fd, isPathOnly} = entry;
+	const size = fillScratch(into => (isPathOnly ? listxattr(procFdPath(fd), into) : flistxattr(fd, into)));
+	const names = scratch.toString('latin1', 0, orThrow(size, 'listxattr')).split('\0');
+	const xattrs: Xattr[] = [];
+	for (const text of names.filter(each => pattern.test(each)).sort()) {
+		const name = toCString(assumeBytePath(text));
+		const value = readXattr(entry, name);
+		if (value !== undefined) xattrs.push({name, value});
+	}
+	return xattrs;
+};
+
+/**
+ * Yields the target of a symbolic link, or the content of a file in pieces. The content has exactly the size in the
+ * attributes: a file that has shrunk meanwhile is padded with zeros, as by tar(1).
+ */
+export function* readContent({fd, isPathOnly, attributes}: BrickEntry): Generator<Buffer> {
+	if (getFileType(attributes) === S_IFLNK)
+		yield Buffer.from(scratch.subarray(0, orThrow(readlinkat(fd, EMPTY_PATH, scratch), 'readlink')));
+	if (getFileType(attributes) !== S_IFREG) return;
+	const size = Number(attributes.readBigUInt64LE(STATX.size));
+	const readable = isPathOnly ? orThrow(reopen(fd, O.RDONLY), 'open') : fd;
+	try {
+		for (let offset = 0; offset < size;) {
+			const buffer = Buffer.allocUnsafe(Math.min(size - offset, CHUNK_BYTES));
+			const length = orThrow(pread(readable, buffer, offset), 'read');
+			const chunk = length === 0 ? buffer.fill(0) : buffer.subarray(0, length);
+			offset += chunk.length;
+			yield chunk;
+		}
+	} finally {
+		if (isPathOnly) close(readable);
+	}
+}

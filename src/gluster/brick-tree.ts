@@ -9,12 +9,25 @@ import {type BytePath, toBytePath, joinPath} from '../system/util/byte-path.ts';
 import {open} from '../system/backing/files.ts';
 import {procFdPath} from '../system/posix/blocking.ts';
 import {close, O} from '../system/posix/files.ts';
+import {cstring} from '../system/posix/libc.ts';
 
 /** GlusterFS' internal directory at the top of a brick. */
 export const GLUSTERFS_DIRECTORY = '.glusterfs';
 
 /** With the volume ID appended: the directory at the top of a brick to which a heal moves outdated names. */
 export const ANONYMOUS_INODE_PREFIX = '.glusterfs-anonymous-inode-';
+
+/** The xattr that identifies a file on all bricks. */
+export const GFID_XATTR = cstring('trusted.gfid');
+export const GFID_BYTES = 16;
+
+/** Inserts the hyphens of a UUID into 32 hexadecimal digits. */
+export const formatUuid = (digits: string): string =>
+	digits.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+
+/** A changelog (`trusted.afr.*`) is three big-endian 32-bit counters of pending changes, at these byte offsets. */
+export const CHANGELOG_OFFSETS = {data: 0, metadata: 4, entries: 8} as const;
+export const CHANGELOG_BYTES = 12;
 
 /** The coarsest ctime is that of ext4 with small inodes, 1 s. A change within this time can leave a ctime as it is. */
 export const RECENT_CTIME_S = 2;

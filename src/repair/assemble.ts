@@ -109,6 +109,7 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 		bricks: settings.brickDir,
 		retired: getRetiredDirectory(state),
 		work: path.join(state, 'recovery'),
+		run: settings.run,
 	};
 	const activity = new Activity(node);
 	node.gateChanged.subscribe(activity.record);

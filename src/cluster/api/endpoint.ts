@@ -26,7 +26,6 @@ export interface PeerEndpoint extends EndpointBase {
 	readonly kind?: 'download' | 'enrollment';
 	/** Without a schema, the reply is any JSON object, and the caller validates the fields that it uses. */
 	readonly reply?: z.ZodType<object>;
-	readonly isSlowToPrepare?: true;
 	readonly maxBodyBytes?: {readonly members: number; readonly others: number};
 }
 

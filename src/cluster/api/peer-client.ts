@@ -43,7 +43,7 @@ const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 /** Writers may be waiting, and the poll of a server that has just failed delays the next one. */
 const REPLICA_TIMEOUT_MS = 1000;
 
-/** A download fails after this long without data or an interim response. */
+/** A download fails after this long without data. */
 const DOWNLOAD_STALL_MS = 60_000;
 
 export interface PeerClientOptions {
@@ -58,8 +58,8 @@ interface DownloadOptions {
 	/** Created with mode 0600, or truncated. */
 	readonly file: string;
 	readonly signal: AbortSignal;
-	/** Receives the bytes received and expected. The latter is NaN if the sender streams. */
-	readonly onProgress?: ((done: number, total: number) => void) | undefined;
+	/** Receives the bytes received so far. */
+	readonly onProgress?: ((bytes: number) => void) | undefined;
 	/** The download fails after this long without progress. */
 	readonly stallMs?: number;
 }
@@ -134,15 +134,12 @@ export class PeerClient {
 					let done = 0;
 					received.on('data', ({length}: Buffer) => {
 						extend();
-						onProgress?.((done += length), Number(received.headers['content-length']));
+						onProgress?.((done += length));
 					});
 					return createWriteStream(file, {mode: 0o600});
 				};
 				try {
-					const response = await connection.post(path, body, PEER_MAX_BODY_BYTES, {
-						openSink,
-						onInterim: extend,
-					});
+					const response = await connection.post(path, body, PEER_MAX_BODY_BYTES, {openSink});
 					if (response.status !== 200) parseReply(response, endpoint);
 				} catch (error) {
 					if (!hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error;

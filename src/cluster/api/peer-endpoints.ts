@@ -22,7 +22,6 @@ import {
 	serverSetSchema,
 } from '../../membership/schema.ts';
 import {withdrawalReplySchema, withdrawalRequestSchema} from '../../membership/withdrawal.ts';
-import {brickSeedRequestSchema} from '../../repair/seed/protocol.ts';
 import {scrubRequestSchema} from '../../repair/scrub/protocol.ts';
 import {peerRequestSchema, treeRequestSchema} from '../../repair/quorum-loss/protocol.ts';
 import {nodeCopiesSchema} from '../../repair/purge/node-copies.ts';
@@ -218,8 +217,7 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/brick': {
 		kind: 'download',
 		handler: 'seeds.brick',
-		request: brickSeedRequestSchema,
-		isSlowToPrepare: true,
+		request: z.object({copy: z.uuid(), pass: counterSchema, fencedFor: z.string().optional()}),
 	},
 } as const satisfies Record<string, PeerEndpoint>;
 

@@ -16,7 +16,7 @@ import {type Credentials} from '../../membership/keys/key-store.ts';
 import {getPeerCertificate} from '../../membership/keys/tls-client.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {computeFingerprint, type Fingerprint} from '../../membership/keyring.ts';
-import {realClock, startInterval, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {realClock, startInterval, withTimeout} from '../../system/util/wait.ts';
 import {toErrorBody, HttpError, sendResponse, sendError} from './responses.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-endpoints.ts';
@@ -74,10 +74,6 @@ const HEARTBEAT_MS = 2000;
  */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const MAX_STALLED_HEARTBEATS = 300;
-/** How often `102 Processing` (RFC 2518) is sent while a download is being prepared. */
-const PROCESSING_EVERY_MS = 1000;
-/** Only a stalled disk takes this long. The client then times out. */
-const PREPARE_MAX_MS = 600_000;
 /** A peer's request is abandoned after this time. */
 const PEER_DEADLINE_MS = 60_000;
 
@@ -159,12 +155,7 @@ const handlePeerRequest = async (
 		const body = await readBody(request, PEER_MAX_BODY_BYTES);
 		const send: DownloadSender = async content =>
 			typeof content === 'string' ? sendFile(response, content) : sendStream(response, content);
-		const untilMs = realClock.now() + PREPARE_MAX_MS;
-		const announce = (): void => {
-			if (!response.headersSent && realClock.now() < untilMs) response.writeProcessing();
-		};
-		const timer = route.isSlowToPrepare && startInterval(unrefClock, PROCESSING_EVERY_MS, announce);
-		await route.handle(body, send, signal).finally(() => timer?.stop());
+		await route.handle(body, send, signal);
 		return;
 	}
 	const handle = async (): Promise<object> => {

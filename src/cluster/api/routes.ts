@@ -62,8 +62,6 @@ export type Route =
 	/** A POST from a member, authenticated by its key. The handler responds by calling `send` once. */
 	| (RouteBase & {
 			readonly kind: 'download';
-			/** Interim responses keep the client waiting until the handler calls `send`, for up to ten minutes. */
-			readonly isSlowToPrepare?: true;
 			readonly handle: (body: Uint8Array, send: DownloadSender, signal: AbortSignal) => Promise<void>;
 	  })
 	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */

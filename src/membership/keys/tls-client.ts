@@ -38,7 +38,7 @@ export interface TlsConnection extends Disposable {
 		path: string,
 		body: unknown,
 		maxBytes: number,
-		download?: Pick<HttpRequestOptions, 'openSink' | 'onInterim'>,
+		download?: Pick<HttpRequestOptions, 'openSink'>,
 	): Promise<HttpResponse>;
 }
 

@@ -2,10 +2,8 @@
  * Compares bricks and mirrors by the ctimes and checksums of their entries. GlusterFS stores the writer's time, so a version has the
  * same ctime in every source. Pure.
  */
-import {gunzipSync, gzipSync} from 'node:zlib';
-import * as z from 'zod';
-import {assumeBytePath, type BytePath, getParentPath} from '../../system/util/byte-path.ts';
-import {parseRecoveryMessage} from './protocol.ts';
+import {gzipSync} from 'node:zlib';
+import {type BytePath, getParentPath} from '../../system/util/byte-path.ts';
 
 /** One version of a path. */
 export interface ManifestEntry {
@@ -26,22 +24,9 @@ export const CREDIBILITY = {brick: 0, blamingBrick: 1, mirror: 2} as const;
 /** The root is the empty string. */
 export type Manifest = ReadonlyMap<BytePath, ManifestEntry>;
 
-const manifestSchema = z.array(
-	z.tuple([
-		z.string().transform(assumeBytePath),
-		z.object({ctime: z.number(), content: z.string(), credibility: z.number()}),
-	]),
-);
-
 /** Encodes a manifest as compressed JSON in base64, which takes about 30 bytes per entry. */
 export const encodeManifest = (manifest: Manifest): string =>
 	gzipSync(JSON.stringify([...manifest])).toString('base64');
-
-/** Decodes the result of `encodeManifest`. @throws If the text is invalid. */
-export const decodeManifest = (text: string): Manifest =>
-	new Map(
-		parseRecoveryMessage(manifestSchema, JSON.parse(gunzipSync(Buffer.from(text, 'base64')).toString())),
-	);
 
 /** Whether `other` is later, or contradicts `own` and is at least as credible. */
 const isSuperseded = (own: ManifestEntry, other: ManifestEntry): boolean =>

@@ -7,8 +7,8 @@ import {TWO_FILESYSTEMS_REMEDY} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {hasQuorum, type ServerSet} from '../../membership/server-set.ts';
 import {pathToBytes} from '../../system/util/byte-path.ts';
-import {countMissed, decodeManifest, listAbsent, type Manifest} from './manifest.ts';
-import {type FilesystemUsage, type RecoverCommand, type SourceSummary} from './protocol.ts';
+import {countMissed, listAbsent, type Manifest} from './manifest.ts';
+import {decodeManifest, type FilesystemUsage, type RecoverCommand, type SourceSummary} from './protocol.ts';
 
 /** What a recovery needs to know of a reachable member, including this node. */
 export type Survivor = Pick<StatusReport, 'set' | 'health' | 'verdict' | 'reasons' | 'acting' | 'node'>;

@@ -1,7 +1,10 @@
 /** The messages of `hfs_config recover`: between the command and its hekafsd, and between that node and its peers. */
+import {gunzipSync} from 'node:zlib';
 import * as z from 'zod';
 import {HekafsError} from '../../system/errors.ts';
 import {counterSchema, nodeUuidSchema, pathSchema, serverSetSchema} from '../../membership/schema.ts';
+import {assumeBytePath} from '../../system/util/byte-path.ts';
+import type {Manifest} from './manifest.ts';
 
 const kindSchema = z.enum(['brick', 'mirror']);
 export type SourceKind = z.infer<typeof kindSchema>;
@@ -79,3 +82,16 @@ export const parseRecoveryMessage = <T>(schema: z.ZodType<T>, message: unknown):
 		remedy: 'Run the same version of HekaFS on all nodes.',
 	});
 };
+
+const manifestSchema = z.array(
+	z.tuple([
+		z.string().transform(assumeBytePath),
+		z.object({ctime: z.number(), content: z.string(), credibility: z.number()}),
+	]),
+);
+
+/** Decodes the result of `encodeManifest`. @throws If the text is invalid. */
+export const decodeManifest = (text: string): Manifest =>
+	new Map(
+		parseRecoveryMessage(manifestSchema, JSON.parse(gunzipSync(Buffer.from(text, 'base64')).toString())),
+	);

@@ -8,7 +8,6 @@ import {mkdir, rm, stat} from 'node:fs/promises';
 import {hostname} from 'node:os';
 import path from 'node:path';
 import {pipeline} from 'node:stream/promises';
-import {encodeTarStream} from '../../store/backup/create.ts';
 import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
@@ -26,6 +25,7 @@ import {fetchMirrorMetadata} from '../../store/mirror/record.ts';
 import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
 import {withTimeout} from '../../system/util/wait.ts';
 import {type PeerSender} from '../../membership/keys/tls-client.ts';
+import {BrickSubprocess} from '../brick-subprocess.ts';
 import {type BrickContents, buildBrick, type FetchedTree} from './build-brick.ts';
 import {
 	chooseSources,
@@ -50,15 +50,8 @@ import {
 	usageSchema,
 	type RecoveryRequest,
 } from './protocol.ts';
-import {
-	identifyArchived,
-	type LocalSources,
-	readDirectoryTree,
-	readPart,
-	readSource,
-	scanSource,
-	surveySources,
-} from './sources.ts';
+import type * as sourceReader from './read-source.ts';
+import {identifyArchived, type LocalSources, locatePart, surveySources} from './sources.ts';
 import {requireSpace} from './space.ts';
 
 export interface RecoveryOptions {
@@ -83,6 +76,7 @@ export interface RecoveryOptions {
 		readonly bricks: string;
 		readonly retired: string;
 		readonly work: string;
+		readonly run: string;
 	};
 }
 
@@ -113,27 +107,18 @@ const USAGE_WAIT_MS = 15_000;
 const nameMember = ({members, self}: ClusterObservation, uuid: NodeUuid): string =>
 	uuid === self.uuid ? self.address : (members?.find(each => each.uuid === uuid)?.addresses[0] ?? uuid);
 
-/** Stores a tree in a new tar file. */
-type TreeWriter = (file: string) => Promise<void>;
-
-const writeTree =
-	(tree: Parameters<typeof encodeTarStream>[0], signal: AbortSignal): TreeWriter =>
-	async file =>
-		pipeline(encodeTarStream(tree), createWriteStream(file, {mode: 0o600}), {signal}).catch(
-			(error: unknown) => {
-				throw isNoSpace(error) ? noSpaceError(file, error) : error;
-			},
-		);
-
 /** Runs recoveries on this node, and serves the recoveries of other nodes. */
 export class Recovery {
 	readonly #options: RecoveryOptions;
-	readonly #logDefect = (defect: string): void => this.#options.node.ports.log(`recovery: ${defect}`);
+	readonly #subprocess: BrickSubprocess<typeof sourceReader>;
+	readonly #scan: typeof sourceReader.scanSource = async (...args) =>
+		this.#subprocess.call('scanSource', args);
 	readonly #post = async (peer: NodeUuid, request: RecoveryRequest): Promise<object> =>
 		this.#options.client.send(peer, '/v1/peer/recovery', request, REQUEST_TIMEOUT_MS);
 
 	constructor(options: RecoveryOptions) {
 		this.#options = options;
+		this.#subprocess = new BrickSubprocess(options.directories.run);
 	}
 
 	get #sources(): LocalSources {
@@ -154,7 +139,7 @@ export class Recovery {
 	async handlePeerRequest(request: RecoveryRequest): Promise<object> {
 		switch (request.kind) {
 			case 'survey':
-				return surveySources(this.#sources);
+				return surveySources(this.#sources, this.#scan);
 			case 'usage':
 				return this.#measureUsage();
 			case 'follow':
@@ -165,21 +150,24 @@ export class Recovery {
 
 	/**
 	 * Sends the tree that a member requests as a tar stream, which needs no disk space on this node.
-	 * @throws The errors of `readPart`.
+	 * @throws The errors of `locatePart` and `archiveSource`.
 	 */
 	async sendTree(
 		{part}: {readonly part: TreePart},
 		send: (stream: AsyncGenerator<Buffer>) => Promise<void>,
+		signal: AbortSignal,
 	): Promise<void> {
-		await send(this.#readTree(part));
+		await send(this.#archive(locatePart(this.#sources, part), part, signal));
 	}
 
-	async *#readTree(part: TreePart): AsyncGenerator<Buffer> {
+	async *#archive(directory: string, part: TreePart | 'backup', signal: AbortSignal): AsyncGenerator<Buffer> {
+		const {log} = this.#options.node.ports;
 		try {
-			yield* encodeTarStream(readPart(this.#sources, part, this.#logDefect));
+			const defects = yield* this.#subprocess.stream('archiveSource', [directory, part], signal);
+			for (const defect of defects) log(`recovery: ${defect}`);
 		} catch (error) {
 			// The receiver of a stream that has begun only sees the connection close.
-			this.#logDefect(`cannot send the ${part}: ${describeErrorInline(error)}`);
+			log(`recovery: cannot send the ${part}: ${describeErrorInline(error)}`);
 			throw error;
 		}
 	}
@@ -243,7 +231,7 @@ export class Recovery {
 		const responding = census.survivors.map(({node}) => node.uuid);
 		const survey = async (uuid: NodeUuid): Promise<SurveyReply> =>
 			uuid === self
-				? surveySources(this.#sources)
+				? surveySources(this.#sources, this.#scan)
 				: parseRecoveryMessage(surveyReplySchema, await this.#post(uuid, {kind: 'survey'}));
 		const replies = await Promise.all(
 			responding.map(async uuid => ({
@@ -266,7 +254,7 @@ export class Recovery {
 		const retired =
 			command.retired === undefined
 				? null
-				: toRetiredSource(await scanSource(await identifyArchived(command.retired)));
+				: toRetiredSource(await this.#scan(command.retired, await identifyArchived(command.retired)));
 		const isOurs = ({lineageId}: SurveyedSource): boolean => lineageId.startsWith(last?.filesystemId ?? '');
 		const lost = (observed.members ?? []).filter(
 			({uuid, joined}) => joined !== false && !responding.includes(uuid),
@@ -349,27 +337,23 @@ export class Recovery {
 		signal: AbortSignal,
 	): Promise<Pick<BrickContents, 'files' | 'history'>> {
 		const {node, directories, client} = this.#options;
-		const open = (source: RecoverySource, part: TreePart): TreeWriter =>
-			source.node === node.self
-				? writeTree(readPart(this.#sources, part, this.#logDefect), signal)
-				: async file => client.download(source.node, '/v1/peer/recovery-tree', {part}, {file, signal});
-		const save = async (name: string, write: TreeWriter): Promise<FetchedTree> => {
-			const file = path.join(directories.work, name);
-			await write(file);
+		/** @param source Null for the archive that the command names. */
+		const fetch = async (source: RecoverySource | null, part: TreePart | 'backup'): Promise<FetchedTree> => {
+			const file = path.join(directories.work, `${part}.tar`);
+			const save = async (directory: string): Promise<void> =>
+				pipeline(this.#archive(directory, part, signal), createWriteStream(file, {mode: 0o600})).catch(
+					(error: unknown) => {
+						throw isNoSpace(error) ? noSpaceError(file, error) : error;
+					},
+				);
+			if (source === null || part === 'backup') await save((command.retired ?? command.directory)!);
+			else if (source.node === node.self) await save(locatePart(this.#sources, part));
+			else await client.download(source.node, '/v1/peer/recovery-tree', {part}, {file, signal});
 			return {file, bytes: (await stat(file)).size};
 		};
-		const openArchive = (part: TreePart | undefined): TreeWriter =>
-			writeTree(
-				part === undefined
-					? readDirectoryTree(command.directory!)
-					: readSource(command.retired!, part, this.#logDefect),
-				signal,
-			);
-		const files = chosen === null ? openArchive(retired?.kind) : open(chosen, chosen.kind);
-		const past = retired?.kind === 'brick' ? openArchive('history') : history && open(history, 'history');
 		return {
-			files: await save('files.tar', files),
-			history: past === null ? undefined : await save('history.tar', past),
+			files: await fetch(chosen, (chosen ?? retired)?.kind ?? 'backup'),
+			history: history !== null || retired?.kind === 'brick' ? await fetch(history, 'history') : undefined,
 		};
 	}
 

@@ -1,201 +1,189 @@
 /**
- * Reads a brick directly from its disk, and marks it as a heal source. Every call blocks, so only scrub-process.ts may
- * use this. No symbolic link is followed. Failures are thrown as system errors.
+ * Reads a brick or the mirror directly from its disk, and marks a brick as a heal source. Every call blocks, so only
+ * brick-process.ts may use this. No symbolic link is followed. Failures are thrown as system errors.
  */
-import {createHash, hash, randomUUID} from 'node:crypto';
+import {randomUUID} from 'node:crypto';
 import {linkSync, lstatSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
-import {TIMES_XATTR} from '../../gluster/brick-times.ts';
 import {
-	ANONYMOUS_INODE_PREFIX,
+	type BrickEntry,
+	openEntry,
+	readXattr,
+	readXattrs,
+	statEntry,
+	throwUnlessGone,
+	withOpened,
+} from '../../gluster/brick-entry.ts';
+import {
+	describeEntry,
+	digestEntry,
+	digestText,
+	readClientAttributes,
+	readEntryGfid,
+	type WalkOptions,
+	walkTree,
+} from '../../gluster/brick-manifest.ts';
+import {
+	CHANGELOG_BYTES,
+	CHANGELOG_OFFSETS,
+	formatUuid,
 	getHandlePath,
-	GLUSTERFS_DIRECTORY,
 	INDICES_DIRECTORY,
 } from '../../gluster/brick-tree.ts';
+import {getXattrBytes, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
+import type {ListedEntry, MirroredEntry} from '../../store/mirror/listings.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
-import {getIno} from '../../store/mirror/record.ts';
+import {
+	countLinks,
+	decodeFileRecord,
+	getIno,
+	getSize,
+	MIRROR_TREE_NAME,
+	RECORD_XATTR,
+} from '../../store/mirror/record.ts';
+import {formatIno, orThrow} from '../../system/backing/files.ts';
+import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {descend, procFdPath} from '../../system/posix/blocking.ts';
 import {hasErrorCode, isErrno} from '../../system/posix/errno.ts';
-import {O, openat, read} from '../../system/posix/files.ts';
-import {AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
-import {readlinkat} from '../../system/posix/names.ts';
-import {S_IFDIR, S_IFLNK, S_IFREG, STATX, getFileType} from '../../system/posix/statx.ts';
-import {setxattr} from '../../system/posix/xattr.ts';
+import {O, openat} from '../../system/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
+import {S_IFDIR, STATX, getFileType} from '../../system/posix/statx.ts';
+import {setxattr, type Xattr} from '../../system/posix/xattr.ts';
 import {
 	assumeBytePath,
 	type BytePath,
 	getBaseName,
 	getParentPath,
-	joinPath,
 	pathToBytes,
 	splitNames,
 } from '../../system/util/byte-path.ts';
-import {measureXattrs, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
-import {BUCKETS, DIGEST_RANGE, getBucket} from './compare.ts';
-import type {BrickTask, InspectedReplica, Inspection, ScanReply} from './protocol.ts';
-import {
-	type BrickEntry,
-	listNames,
-	listXattrs,
-	readXattr,
-	statEntry,
-	withOpened,
-	withReadableEntry,
-} from '../../gluster/brick-entry.ts';
 import {realClock} from '../../system/util/wait.ts';
-import {orThrow} from '../../system/backing/files.ts';
+import {BUCKETS, DIGEST_RANGE, getBucket} from './compare.ts';
+import type {BrickTask, Inspection, ListPage, ScanReply} from './protocol.ts';
 
 type TaskOf<K extends BrickTask['kind']> = Extract<BrickTask, {kind: K}>;
 
-const GFID_XATTR = cstring('trusted.gfid');
-const GFID_BYTES = 16;
-/** The position of the ctime in `TIMES_XATTR`. */
-const CTIME_OFFSET = 9;
-/** Three 32-bit counters: data, metadata and entries. */
-const CHANGELOG_BYTES = 12;
-const COUNTER_OFFSETS = {data: 0, metadata: 4} as const;
-/** Excludes the labels that each server's kernel sets for itself. */
-const COMPARED_XATTR = /^(?:user\.|security\.(?!selinux$|ima$|evm$|SMACK64))/;
+/** The gfid, and the xattrs that users can set. */
+const SCANNED_XATTR = /^(?:user\.|security\.|trusted\.gfid$)/;
+/** The labels that each server's kernel sets for itself. */
+const LOCAL_XATTR = /^security\.(?:selinux$|ima$|evm$|SMACK64)/;
 /** Announcements are transient, and src/store/lease/ removes the stale ones. */
-const ANNOUNCEMENTS = '.hekafs/writers';
-/** Limits the size of a reply. */
-const LISTED_MAX_BYTES = 1 << 20;
+const ANNOUNCEMENTS = '.hekafs/writers/';
+/** How long one request reads. Each request reports progress, and costs the start of a process. */
+const PAGE_MS = 3000;
+/** Limits the size of a reply, in which each listed entry takes its path and about ENTRY_BYTES. */
+const PAGE_BYTES = 1 << 20;
+const ENTRY_BYTES = 20;
 const DOT = assumeBytePath('.');
 
-const chunk = Buffer.allocUnsafeSlow(1 << 20);
-
-/** Returns 32 hexadecimal digits; null if the entry has no gfid. */
-export const readGfid = (entry: BrickEntry): string | null => {
-	const value = readXattr(entry, GFID_XATTR, GFID_BYTES);
-	return value?.length === GFID_BYTES ? value.toString('hex') : null;
-};
-
-const formatGfid = (gfid: string): string => gfid.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
-
-const getModeAndOwner = ({attributes}: BrickEntry): Pick<InspectedReplica, 'mode' | 'uid' | 'gid'> => ({
-	mode: attributes.readUInt16LE(STATX.mode),
-	uid: attributes.readUInt32LE(STATX.uid),
-	gid: attributes.readUInt32LE(STATX.gid),
-});
-
-/** Returns the NUL-terminated names of an entry's xattrs; empty if none is in a namespace of users. */
-const listUserXattrs = (entry: BrickEntry): string => {
-	const text = listXattrs(entry);
-	return text.includes('user.') || text.includes('security.') ? text : '';
-};
-
-/** Returns a digest of the xattrs that users set; empty if there are none. */
-const hashXattrs = (entry: BrickEntry, text = listUserXattrs(entry)): string => {
-	const pairs = text
-		.split('\0')
-		.filter(name => COMPARED_XATTR.test(name))
-		.sort()
-		.map(name => `${name}\0${readXattr(entry, Buffer.from(`${name}\0`, 'latin1'))?.toString('hex') ?? ''}`);
-	return pairs.length === 0 ? '' : hash('sha256', pairs.join('\0'));
-};
+const isCompared = ({name}: Xattr): boolean => !LOCAL_XATTR.test(name.toString('latin1'));
+const isMirrored = (path: BytePath): boolean => path !== '.hekafs';
 
 /**
- * Returns `InspectedReplica.content`.
- * @param onBytes Receives the content in pieces.
- */
-const hashContent = ({fd, attributes}: BrickEntry, onBytes?: (bytes: Buffer) => void): string | null => {
-	const isLink = getFileType(attributes) === S_IFLNK;
-	if (!isLink && getFileType(attributes) !== S_IFREG)
-		return String(attributes.readBigUInt64LE(STATX.rdevMajor));
-	let digest: ReturnType<typeof createHash> | undefined;
-	for (;;) {
-		const size = isLink ? readlinkat(fd, EMPTY_PATH, chunk) : read(fd, chunk);
-		if (size < 0) return null;
-		const bytes = chunk.subarray(0, size);
-		onBytes?.(bytes);
-		// A short read of a regular file is its end, unless an error follows. Such a replica differs either way.
-		if (size < chunk.length) return digest?.update(bytes).digest('hex') ?? hash('sha256', bytes);
-		(digest ??= createHash('sha256')).update(bytes);
-	}
-};
-
-const digestEntry = (path: BytePath, entry: BrickEntry, xattrs: string): number => {
-	const {mode, uid, gid} = getModeAndOwner(entry);
-	const text = `${readGfid(entry)} ${mode} ${uid} ${gid} ${hashContent(entry)} ${hashXattrs(entry, xattrs)} ${path}`;
-	return Number.parseInt(hash('sha256', text).slice(0, 12), 16);
-};
-
-/** Calls `use` with the open parent directory of a path. Returns undefined if that does not exist. */
-const withParent = <T>(
-	brick: string,
-	path: BytePath,
-	use: (parent: number, name: BytePath) => T,
-): T | undefined => {
-	const root = orThrow(openat(AT_FDCWD, cstring(brick), O.RDONLY | O.DIRECTORY), `open ${brick}`);
-	const parent = descend(root, splitNames(getParentPath(path)).map(pathToBytes), O.RDONLY);
-	return withOpened(parent, fd => use(fd, path === '' ? DOT : getBaseName(path)));
-};
-
-/** Lists the names that are compared in a directory, in byte order. */
-const listComparedNames = ({fd}: BrickEntry, path: BytePath): readonly BytePath[] => {
-	if (path === ANNOUNCEMENTS) return [];
-	const sorted = listNames(fd).sort();
-	const isInternal = (name: BytePath): boolean =>
-		name === GLUSTERFS_DIRECTORY || name.startsWith(ANONYMOUS_INODE_PREFIX);
-	return path === '' ? sorted.filter(name => !isInternal(name)) : sorted;
-};
-
-/**
- * Visits the entries that follow `after`: directories before their entries, and names in byte order.
- * @param onEntry Returns whether to continue.
- * @returns The path at which `onEntry` has stopped the walk; null at the end of the tree.
- */
-export const walkTree = (
-	root: string,
-	{after, excluded}: {readonly after: BytePath | null; readonly excluded?: BytePath},
-	onEntry: (path: BytePath, entry: BrickEntry) => boolean,
-): BytePath | null => {
-	let last: BytePath | null = null;
-	/** @param resume The rest of `after` below this entry, if an earlier request has read the entry itself. */
-	const visit = (directory: number, name: BytePath, path: BytePath, resume?: readonly BytePath[]): void =>
-		withReadableEntry(directory, name, entry => {
-			if (path === excluded) return;
-			if (resume === undefined && !onEntry(path, entry)) last = path;
-			if (getFileType(entry.attributes) !== S_IFDIR) return;
-			const [first, ...rest] = resume ?? [];
-			for (const child of listComparedNames(entry, path)) {
-				if (last !== null) return;
-				if (first === undefined || child >= first)
-					visit(entry.fd, child, joinPath(path, child), child === first ? rest : undefined);
-			}
-		});
-	withParent(root, '', fd => visit(fd, DOT, '', after === null ? undefined : splitNames(after)));
-	return last;
-};
-
-/**
- * Reads a part of the tree, in the order of `walkTree`.
+ * Reads a part of a tree, in the order of `walkTree`.
  * @param limitMs No further entry is started after this time.
+ * @param list Returns what the page lists of an entry, if anything.
  */
-export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limitMs: number): ScanReply => {
+const readPage = <T>(
+	root: string,
+	options: WalkOptions,
+	limitMs: number,
+	list: (path: BytePath, entry: BrickEntry) => T | undefined,
+): {listed: T[]; next: BytePath | null} => {
+	const listed: T[] = [];
+	const endMs = realClock.now() + limitMs;
+	let bytes = 0;
+	for (const [path, entry] of walkTree(root, options)) {
+		const item = list(path, entry);
+		if (item !== undefined) {
+			listed.push(item);
+			bytes += path.length + ENTRY_BYTES;
+		}
+		if (bytes >= PAGE_BYTES || realClock.now() >= endMs) return {listed, next: path};
+	}
+	return {listed, next: null};
+};
+
+/** Digests the entries of a brick that follow `after`, for `limitMs`. */
+export const scanBrick = (brick: string, {after, buckets}: TaskOf<'scan'>, limitMs = PAGE_MS): ScanReply => {
 	const wanted = buckets && new Set(buckets);
 	const digests = wanted === null ? Array.from({length: BUCKETS}, () => 0) : [];
 	const reply: ScanReply = {entries: 0, digests, listed: [], next: null};
-	const endMs = realClock.now() + limitMs;
-	let listedBytes = 0;
-	reply.next = walkTree(brick, {after}, (path, entry) => {
-		const xattrs = listUserXattrs(entry);
-		if (xattrs !== '' && measureXattrs(entry.fd) > XATTR_BUDGET_BYTES) {
-			(reply.oversized ??= []).push(path);
-			listedBytes += path.length;
-		}
+	const includes = (path: BytePath): boolean => !path.startsWith(ANNOUNCEMENTS);
+	reply.next = readPage(brick, {after, includes}, limitMs, (path, entry) => {
+		const xattrs = readXattrs(entry, SCANNED_XATTR);
+		const digest = (): number => digestEntry(path, describeEntry(entry, xattrs.filter(isCompared)));
 		const bucket = getBucket(path);
-		if (wanted === null)
-			digests[bucket] = (digests[bucket]! + digestEntry(path, entry, xattrs)) % DIGEST_RANGE;
-		else if (wanted.has(bucket)) {
-			reply.listed.push([path, digestEntry(path, entry, xattrs)]);
-			listedBytes += path.length;
-		}
+		const isListed = wanted?.has(bucket) === true;
+		if (wanted === null) digests[bucket] = (digests[bucket]! + digest()) % DIGEST_RANGE;
+		if (isListed) reply.listed.push([path, digest()]);
+		const sizes = xattrs.map(({name, value}) => getXattrBytes(name.toString('latin1'), value.length));
+		const isOversized = sizes.reduce((sum, size) => sum + size, 0) > XATTR_BUDGET_BYTES;
+		if (isOversized) (reply.oversized ??= []).push(path);
 		reply.entries++;
-		return realClock.now() < endMs && listedBytes <= LISTED_MAX_BYTES;
-	});
+		// Both lists count towards the size of the page.
+		return isListed || isOversized ? path : undefined;
+	}).next;
 	return reply;
+};
+
+/** Digests the fields that `isSameVersion` compares, except a directory's size and links, which depend on the disk. */
+const digestAttributes = (statx: Buffer): number => {
+	const identity = statx.toString('hex', STATX.uid, STATX.size);
+	const times = statx.toString('hex', STATX.ctimeSec, STATX.rdevMajor);
+	const extent = getFileType(statx) === S_IFDIR ? '' : `${getSize(statx)} ${countLinks(statx)}`;
+	return digestText(identity + times + extent);
+};
+
+/**
+ * Lists the entries of a brick that follow `after`, for src/store/mirror/listings.ts. The digest covers the attributes
+ * as a mount shows them, and is 0 if GlusterFS' own are missing.
+ */
+export const listBrick = (brick: string, after: BytePath | null): ListPage<ListedEntry> =>
+	readPage<ListedEntry>(brick, {after, includes: isMirrored}, PAGE_MS, (path, entry) => {
+		const [gfid, statx] = [readEntryGfid(entry), readClientAttributes(entry)];
+		if (gfid === null || statx === undefined) return [path, 0];
+		// The inode number is the second half of the gfid, and the gfid handle is a further link.
+		statx.writeBigUInt64LE(BigInt(`0x${gfid.slice(16)}`), STATX.ino);
+		statx.writeUInt32LE(Math.max(0, countLinks(statx) - 1), STATX.nlink);
+		return [path, digestAttributes(statx)];
+	});
+
+/** Like `listBrick`, for the mirror in a directory. See `TreeListings.listMirror`. */
+export const listMirror = (
+	directory: string,
+	after: BytePath | null,
+	verifies: boolean,
+	limitMs = PAGE_MS,
+): ListPage<MirroredEntry> => {
+	const reader = new MirrorReader(directory);
+	const tree = `${directory}/${MIRROR_TREE_NAME}`;
+	return readPage<MirroredEntry>(tree, {after, includes: isMirrored}, limitMs, (path, entry) => {
+		const isDirectory = getFileType(entry.attributes) === S_IFDIR;
+		const bytes = isDirectory ? 0 : getSize(entry.attributes);
+		const stored = readXattr(entry, RECORD_XATTR);
+		const record = stored && decodeFileRecord(stored);
+		if (record === undefined) return [path, 0, '0', 1, bytes];
+		const isIntact = !verifies || isDirectory || reader.isIntact({...record, fd: entry.fd});
+		const {statx} = record;
+		return [path, isIntact ? digestAttributes(statx) : 0, String(getIno(statx)), countLinks(statx), bytes];
+	});
+};
+
+/** Calls `use` with the entry at a path, if it exists, and with its parent. Returns undefined if the parent does not exist. */
+const withPath = <T>(
+	brick: string,
+	path: BytePath,
+	use: (entry: BrickEntry | undefined, parent: BrickEntry) => T,
+): T | undefined => {
+	const root = orThrow(openat(AT_FDCWD, cstring(brick), O.RDONLY | O.DIRECTORY), `open ${brick}`);
+	return withOpened(descend(root, splitNames(getParentPath(path)).map(pathToBytes), O.RDONLY), parent => {
+		const entry = openEntry(parent, path === '' ? DOT : getBaseName(path));
+		if (!isErrno(entry)) return withOpened(entry.fd, () => use(entry, statEntry(parent)));
+		throwUnlessGone(entry);
+		return use(undefined, statEntry(parent));
+	});
 };
 
 const readStamp = ({fd}: BrickEntry): string => {
@@ -206,47 +194,34 @@ const readStamp = ({fd}: BrickEntry): string => {
 /** Whether a file is the one that GlusterFS reaches by this gfid. An editor run on the brick breaks that link. */
 const hasHandle = (brick: string, gfid: string, entry: BrickEntry): boolean => {
 	if (getFileType(entry.attributes) === S_IFDIR) return true;
-	const handle = lstatSync(getHandlePath(brick, formatGfid(gfid)), {bigint: true, throwIfNoEntry: false});
+	const handle = lstatSync(getHandlePath(brick, formatUuid(gfid)), {bigint: true, throwIfNoEntry: false});
 	return handle === undefined || readStamp(entry).startsWith(`${handle.ino} `);
 };
 
-const describeEntry = (brick: string, entry: BrickEntry): Inspection['entry'] => {
+const inspectEntry = (brick: string, entry: BrickEntry): Inspection['entry'] => {
 	// Before the content, so that a write during the read shows in the next inspection.
 	const stamp = readStamp(entry);
-	const gfid = readGfid(entry);
-	const times = readXattr(entry, TIMES_XATTR);
-	const changedMs =
-		times === undefined || times.length < CTIME_OFFSET + 16
-			? 0
-			: toMs(times.readBigInt64BE(CTIME_OFFSET), Number(times.readBigUInt64BE(CTIME_OFFSET + 8)));
+	const attributes = readClientAttributes(entry);
 	let crc = 0;
-	const content = hashContent(entry, bytes => (crc = bytes.length === 0 ? crc : crc32(bytes, crc)));
+	const xattrs = readXattrs(entry, SCANNED_XATTR).filter(isCompared);
+	const {gfid, ...description} = describeEntry(entry, xattrs, bytes => (crc = crc32(bytes, crc)));
 	return {
 		gfid: gfid !== null && hasHandle(brick, gfid, entry) ? gfid : null,
-		...getModeAndOwner(entry),
-		content,
+		...description,
 		crc,
-		xattrs: hashXattrs(entry),
-		changedMs,
+		changedMs: attributes === undefined ? 0 : readCtimeMs(attributes),
 		stamp,
 	};
 };
 
-const toMs = (seconds: bigint, nanoseconds: number): number =>
-	Number(seconds) * 1000 + Math.floor(nanoseconds / 1e6);
-
 const readMirrored = (mirror: MirrorReader, path: BytePath): Inspection['mirrored'] => {
 	const record = mirror.lookUp(path);
 	if (isErrno(record)) return null;
-	return {
-		ino: getIno(record.statx).toString(16).padStart(16, '0'),
-		crc: record.crc,
-		changedMs: toMs(record.statx.readBigInt64LE(STATX.ctimeSec), record.statx.readUInt32LE(STATX.ctimeNsec)),
-	};
+	return {ino: formatIno(getIno(record.statx)), crc: record.crc, changedMs: readCtimeMs(record.statx)};
 };
 
 /** Where a server's data is. */
-export interface BrickLocation {
+interface BrickLocation {
 	readonly brick: string;
 	/** The directory of the server's mirror. */
 	readonly mirror: string;
@@ -260,25 +235,21 @@ export const inspectPaths = (
 	paths: readonly BytePath[],
 ): Inspection[] => {
 	const reader = new MirrorReader(mirror);
-	return paths.map(path => {
-		const flags = {isBlaming: false, isDirty: false};
-		const readFlags = (entry: BrickEntry): void => {
-			const isSet = (name: string): boolean =>
-				readXattr(entry, cstring(`trusted.afr.${name}`), CHANGELOG_BYTES)?.some(byte => byte !== 0) === true;
-			flags.isBlaming ||= clients.some(isSet);
-			flags.isDirty ||= isSet('dirty');
+	const absent = {parent: null, entry: null, isBlaming: false, isDirty: false};
+	const inspect = (entry: BrickEntry | undefined, parent: BrickEntry): Omit<Inspection, 'mirrored'> => {
+		const isSet = (name: string): boolean =>
+			[parent, entry].some(each => each && readXattr(each, cstring(`trusted.afr.${name}`))?.some(Boolean));
+		return {
+			isBlaming: clients.some(isSet),
+			isDirty: isSet('dirty'),
+			entry: entry === undefined ? null : inspectEntry(brick, entry),
+			parent: readEntryGfid(parent),
 		};
-		const found = withParent(brick, path, (fd, name) => {
-			const parent = statEntry(fd);
-			readFlags(parent);
-			const entry = withReadableEntry(fd, name, opened => {
-				readFlags(opened);
-				return describeEntry(brick, opened);
-			});
-			return {parent: readGfid(parent), entry: entry ?? null};
-		});
-		return {parent: null, entry: null, ...found, ...flags, mirrored: readMirrored(reader, path)};
-	});
+	};
+	return paths.map(path => ({
+		...(withPath(brick, path, inspect) ?? absent),
+		mirrored: readMirrored(reader, path),
+	}));
 };
 
 /**
@@ -290,24 +261,21 @@ export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
 	// Index entries are links to a base file. GlusterFS removes it after the last one.
 	const base = join(index, `xattrop-${randomUUID()}`);
 	const blame = (entry: BrickEntry, {stamp, losers}: (typeof files)[number]): void => {
-		const gfid = readGfid(entry);
+		const gfid = readEntryGfid(entry);
 		if (gfid === null || readStamp(entry) !== stamp) return;
 		for (const {client, part} of losers) {
 			const name = cstring(`trusted.afr.${client}`);
 			const value = Buffer.alloc(CHANGELOG_BYTES);
-			readXattr(entry, name, CHANGELOG_BYTES)?.copy(value);
-			value.writeUInt32BE(Math.max(1, value.readUInt32BE(COUNTER_OFFSETS[part])), COUNTER_OFFSETS[part]);
+			readXattr(entry, name)?.copy(value);
+			value.writeUInt32BE(Math.max(1, value.readUInt32BE(CHANGELOG_OFFSETS[part])), CHANGELOG_OFFSETS[part]);
 			orThrow(setxattr(procFdPath(entry.fd), name, value), 'setxattr');
 		}
 		writeFileSync(base, '');
 		try {
-			linkSync(base, join(index, formatGfid(gfid)));
+			linkSync(base, join(index, formatUuid(gfid)));
 		} catch (error) {
 			if (!hasErrorCode(error, 'EEXIST')) throw error;
 		}
 	};
-	for (const file of files)
-		withParent(brick, file.path, (parent, name) =>
-			withReadableEntry(parent, name, entry => blame(entry, file)),
-		);
+	for (const file of files) withPath(brick, file.path, entry => entry && blame(entry, file));
 };

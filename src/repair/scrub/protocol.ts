@@ -1,6 +1,6 @@
 /**
  * The messages of a scrub. The node that runs it sends a `ScrubRequest` to each config server, which passes the
- * requests that need its brick to a subprocess (scrub-process.ts).
+ * requests that need its brick to a subprocess (brick-reader.ts).
  */
 import * as z from 'zod';
 import {counterSchema, setIdSchema} from '../../membership/schema.ts';
@@ -39,11 +39,6 @@ const brickTaskSchema = z.discriminatedUnion('kind', [
 ]);
 /** Work on one brick. Paths are relative to its root. */
 export type BrickTask = z.infer<typeof brickTaskSchema>;
-
-/** What scrub-process.ts runs. Only the node itself lists its mirror. */
-export type ProcessTask =
-	| BrickTask
-	| {readonly kind: 'list-mirror'; readonly after: BytePath | null; readonly verifies: boolean};
 
 /** A part of a listing. `next` is as in `ScanReply`. */
 export interface ListPage<T> {
@@ -91,24 +86,21 @@ export type ScanReply = z.infer<typeof scanReplySchema>;
 export const listReplySchema = scanReplySchema.pick({listed: true, next: true});
 
 const entrySchema = z.object({
-	/** 32 hexadecimal digits; null if the entry has none, or is not the file that its gfid handle refers to. */
+	/** Also null if the entry is not the file that its gfid handle refers to. */
 	gfid: z.string().nullable(),
-	/** File type and permission bits. */
 	mode: numberSchema,
 	uid: numberSchema,
 	gid: numberSchema,
-	/** SHA-256 of a file's content or a link's target, or a device number; null if the content is unreadable. */
 	content: z.string().nullable(),
-	/** CRC-32 of the same, as in the mirror. */
+	/** CRC-32 of the content, as in the mirror. */
 	crc: numberSchema,
-	/** A digest of the xattrs that users set. */
 	xattrs: z.string(),
 	/** The ctime that GlusterFS shows to clients, in ms since the epoch. Damage on the brick does not change it. */
 	changedMs: z.number(),
 	/** The inode number and ctime on the brick's own filesystem. Every change of this replica changes it. */
 	stamp: z.string(),
 });
-/** One replica of a file, as it is on a brick. */
+/** One replica of a file, as it is on a brick. Extends `EntryDescription` of src/gluster/brick-manifest.ts. */
 export type InspectedReplica = z.infer<typeof entrySchema>;
 
 const inspectionSchema = z.object({

@@ -1,7 +1,6 @@
 /** Runs scrubs on request and on schedule, and serves the scrub requests of other nodes (ADR-0088). */
 import {randomInt} from 'node:crypto';
-import {extname, join} from 'node:path';
-import {fileURLToPath} from 'node:url';
+import {join} from 'node:path';
 import pLimit from 'p-limit';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {clientName} from '../../gluster/volfile.ts';
@@ -9,27 +8,26 @@ import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {escapePath} from '../../store/journal/log.ts';
-import {type MirroredEntry, type TreeListings} from '../../store/mirror/listings.ts';
+import {type TreeListings} from '../../store/mirror/listings.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Member} from '../../membership/report.ts';
 import {describeScrubResult, type ScrubResult} from '../../membership/scrub-result.ts';
 import {computeSetId, hasQuorum, isSameSet, type ServerSet} from '../../membership/server-set.ts';
 import {type RepairSchedule} from '../split-brain/repair-schedule.ts';
-import {run} from '../../system/subprocess/command.ts';
+import {BrickSubprocess} from '../brick-subprocess.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {scalePolicyDelay} from '../../system/util/timing-profile.ts';
 import {OVERSIZED_REMEDY} from '../../gluster/xattr-budget.ts';
 import {type PeerSender} from '../../membership/keys/tls-client.ts';
-import type {BrickLocation} from './brick-reader.ts';
-import {type ListPage, type ProcessTask, type ScrubRecord, type ScrubRequest} from './protocol.ts';
+import type * as brickReader from './brick-reader.ts';
+import {type BrickTask, type ListPage, type ScrubRecord, type ScrubRequest} from './protocol.ts';
 import {RemoteBricks, REQUEST_TIMEOUT_MS, type SendScrubRequest, TASK_TIMEOUT_MS} from './remote-bricks.ts';
 import {type Repair, repairReplicas} from './repair-replicas.ts';
 import {type ScrubPorts, runScrub} from './scrub-run.ts';
 import {ScrubState} from './scrub-state.ts';
 
-const PROGRAM = fileURLToPath(new URL(`scrub-process${extname(import.meta.url)}`, import.meta.url));
 /** A tick only evaluates known state. */
 const INTERVAL_MS = 2 * times.idleProbeMs;
 /** Limits the scrubs that a flapping server causes. */
@@ -47,6 +45,7 @@ export interface ScrubberOptions {
 	/** Called after a repair, which bypasses the overlay and its journal. Never rejects. */
 	readonly onRepaired: () => Promise<void>;
 	readonly settings: {
+		readonly run: string;
 		readonly state: string;
 		readonly mountpoint: string;
 		/** 0 disables automatic scrubs. */
@@ -86,6 +85,7 @@ async function* readPages<T>(
 export class Scrubber implements TreeListings {
 	readonly #options: ScrubberOptions;
 	readonly state: ScrubState;
+	readonly #subprocess: BrickSubprocess<typeof brickReader>;
 	readonly #runLock = pLimit(1);
 	readonly #listLock = pLimit(2);
 	/** The listings that have not started yet, by their request. After a heal, all nodes send the same one. */
@@ -99,6 +99,7 @@ export class Scrubber implements TreeListings {
 
 	constructor(options: ScrubberOptions) {
 		this.#options = options;
+		this.#subprocess = new BrickSubprocess(options.settings.run);
 		this.state = new ScrubState(options.node, options.settings.state);
 	}
 
@@ -155,7 +156,7 @@ export class Scrubber implements TreeListings {
 	 *   unreadable; HEKAFS_TIMEOUT if its disk does not respond.
 	 */
 	async handleRequest(request: ScrubRequest): Promise<object> {
-		const {node, loop, mirrorDirectory} = this.#options;
+		const {node, loop} = this.#options;
 		if (request.kind === 'begin')
 			return {sequence: this.state.issueSequence(), last: this.state.record ?? null};
 		if (request.kind === 'publish') {
@@ -167,29 +168,31 @@ export class Scrubber implements TreeListings {
 		}
 		const {state} = node;
 		if (state?.brick == null || computeSetId(state.set) !== request.setId) throw setChangingError();
-		const location: BrickLocation = {
-			brick: state.brick.directory,
-			mirror: mirrorDirectory,
-			clients: state.set.servers.map(({uuid}) => clientName(uuid)),
-		};
-		if (request.task.kind !== 'list') return this.#runProcess(location, request.task);
+		const {directory} = state.brick;
+		const runTask = async (): Promise<object> =>
+			this.#runTask(directory, state.set, request.task).catch((error: unknown) => {
+				if (getErrorCode(error) !== 'HEKAFS_INTERNAL') throw error;
+				throw new HekafsError('HEKAFS_BRICK_FAILED', `cannot scrub the brick ${directory}`, {
+					cause: error,
+					remedy:
+						'Check the disk of that server. To replace its brick, run `hfs_config serve --rebuild` there.',
+				});
+			});
+		if (request.task.kind !== 'list') return runTask();
 		const key = JSON.stringify(request);
 		const reply =
 			this.#queuedLists.get(key) ??
 			this.#listLock(async () => {
 				this.#queuedLists.delete(key);
-				return this.#runProcess(location, request.task);
+				return runTask();
 			});
 		this.#queuedLists.set(key, reply);
 		return reply;
 	}
 
 	listMirror(verifies: boolean): ReturnType<TreeListings['listMirror']> {
-		const location = {brick: '', mirror: this.#options.mirrorDirectory, clients: []};
-		return readPages(
-			async after =>
-				// The process prints the result of `listMirror`.
-				(await this.#runProcess(location, {kind: 'list-mirror', after, verifies})) as ListPage<MirroredEntry>,
+		return readPages(async after =>
+			this.#call('listMirror', [this.#options.mirrorDirectory, after, verifies]),
 		);
 	}
 
@@ -215,22 +218,27 @@ export class Scrubber implements TreeListings {
 		return results.map(result => (result.status === 'fulfilled' ? result.value[0]?.entry?.crc : undefined));
 	}
 
-	async #runProcess(location: BrickLocation, task: ProcessTask): Promise<object> {
-		const {exitCode, stdout, stderr} = await run(process.execPath, [PROGRAM], {
-			input: JSON.stringify({location, task}),
-			timeoutMs: TASK_TIMEOUT_MS,
-			signal: this.#stopping.signal,
-		});
-		if (exitCode === 0) return JSON.parse(stdout) as object;
-		throw new HekafsError(
-			'HEKAFS_BRICK_FAILED',
-			`cannot scrub the brick ${location.brick}: ${stderr.trim()}`,
-			{
-				remedy:
-					'Check the disk of that server. To replace its brick, run `hfs_config serve --rebuild` there.',
-			},
-		);
+	async #runTask(brick: string, {servers}: ServerSet, task: BrickTask): Promise<object> {
+		const location = {
+			brick,
+			mirror: this.#options.mirrorDirectory,
+			clients: servers.map(({uuid}) => clientName(uuid)),
+		};
+		switch (task.kind) {
+			case 'scan':
+				return this.#call('scanBrick', [brick, task]);
+			case 'list':
+				return this.#call('listBrick', [brick, task.after]);
+			case 'inspect':
+				return {inspections: await this.#call('inspectPaths', [location, task.paths])};
+			case 'blame':
+				await this.#call('blameLosers', [brick, task]);
+				return {};
+		}
 	}
+
+	readonly #call: BrickSubprocess<typeof brickReader>['call'] = async (name, args) =>
+		this.#subprocess.call(name, args, this.#stopping.signal, TASK_TIMEOUT_MS);
 
 	readonly #send: SendScrubRequest = async (peer, request, timeoutMs) =>
 		peer === this.#options.node.self

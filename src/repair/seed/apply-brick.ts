@@ -2,6 +2,7 @@
 import {spawnSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {orThrow} from '../../system/backing/files.ts';
+import {quotePath} from '../../store/backup/read-tree.ts';
 import {fullPath} from '../../store/backup/scan.ts';
 import {addSynchronousFlag} from '../../gluster/brick-directory.ts';
 import {GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../../gluster/brick-tree.ts';
@@ -12,10 +13,10 @@ import {O} from '../../system/posix/files.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {S_IFDIR, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {removexattr} from '../../system/posix/xattr.ts';
-import {assumeBytePath, type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {digestEntry, listCopiedXattrs} from './digest-entry.ts';
-import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
-import {type BrickEntry, statEntry} from '../../gluster/brick-entry.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
+import {type BrickEntry, readXattrs, statEntry} from '../../gluster/brick-entry.ts';
+import {describeEntry, digestEntry} from '../../gluster/brick-manifest.ts';
+import {COPIED_XATTR, type SeedSummary, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
 
 const EXTRACT = [
 	'--extract',
@@ -69,7 +70,7 @@ const removeEntry = (path: Buffer): void =>
 const clearDirectoryXattrs = (brick: string, path: BytePath): void => {
 	if (fs.lstatSync(fullPath(brick, path), {throwIfNoEntry: false})?.isDirectory() !== true) return;
 	withCopiedEntry(brick, path, entry => {
-		for (const name of listCopiedXattrs(entry))
+		for (const {name} of readXattrs(entry, COPIED_XATTR))
 			orThrow(removexattr(procFdPath(entry.fd), name), 'removexattr');
 	});
 };
@@ -86,7 +87,10 @@ const extract = (archive: number, brick: string): void => {
 const isAsSent = (brick: string, entry: SentEntry): boolean => {
 	const readIno = (path: BytePath): bigint => fs.lstatSync(fullPath(brick, path), {bigint: true}).ino;
 	if ('linkOf' in entry) return readIno(entry.path) === readIno(entry.linkOf);
-	return withCopiedEntry(brick, entry.path, digestEntry) === entry.digest;
+	const found = withCopiedEntry(brick, entry.path, each =>
+		describeEntry(each, readXattrs(each, COPIED_XATTR)),
+	);
+	return digestEntry(entry.path, found) === entry.digest;
 };
 
 /** Makes an entry synchronous (ADR-0069). Extracting into synchronous directories takes five times as long. */
@@ -102,13 +106,14 @@ const makeDurable = (brick: string, path: BytePath, shouldSync: boolean): void =
 /**
  * Applies a reply (protocol.ts). Afterwards the copy is on disk.
  * @returns The number of entries received.
- * @throws Error if the reply is damaged or an entry differs from its digest; ENOSPC before the copy takes the disk's
- *   reserve; other system errors. The copy must then be discarded.
+ * @throws Error if the sender has failed, the reply is damaged, or an entry differs from its digest; ENOSPC before
+ *   the copy takes the disk's reserve; other system errors. The copy must then be discarded.
  */
-export const applyBrick = async ({brick, archive}: SeedTask & {kind: 'apply'}): Promise<number> => {
+export const applyBrick = async (brick: string, archive: string): Promise<number> => {
 	fs.mkdirSync(`${brick}/${INDICES_DIRECTORY}`, {recursive: true, mode: 0o700});
 	const sent = withFile(archive, O.RDWR, fd => {
 		const summary = takeSummary(fd);
+		if (summary.failure !== undefined) throw new Error(summary.failure);
 		const neededBytes = fs.fstatSync(fd).size + summary.sent.length * BLOCK_BYTES;
 		if (classifySpace(fs.statfsSync(brick)).freeBytes - neededBytes < RESERVE_BYTES)
 			throw systemError('ENOSPC', 'no space for a copy of the brick');
@@ -119,9 +124,7 @@ export const applyBrick = async ({brick, archive}: SeedTask & {kind: 'apply'}): 
 	});
 	const different = sent.find(entry => !isAsSent(brick, entry));
 	if (different !== undefined)
-		throw new Error(
-			`the copy of ${JSON.stringify(pathToBytes(different.path).toString())} differs from the original`,
-		);
+		throw new Error(`the copy of ${quotePath(different.path)} differs from the original`);
 	const syncsEach = sent.length <= FSYNC_EACH_MAX;
 	const written = sent.filter(entry => 'digest' in entry).map(({path}) => path);
 	for (const path of [...written, ...[GLUSTERFS_DIRECTORY, INDICES_DIRECTORY].map(assumeBytePath)])

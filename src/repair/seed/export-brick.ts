@@ -3,19 +3,21 @@
  * Clients may change the brick meanwhile. The walk therefore uses descriptors and follows no symbolic link, and each
  * member's parent is a directory in the receiver's copy. tar(1), which reopens every path, guarantees neither.
  */
-import {closeSync, openSync, readFileSync, statfsSync, writeFileSync} from 'node:fs';
-import {dirname} from 'node:path';
+import {readFileSync, writeFileSync} from 'node:fs';
 import {deserialize, serialize} from 'node:v8';
-import {encodeHeader, END_OF_ARCHIVE, getPadding} from '../../store/backup/tar.ts';
+import {type BrickEntry, listNames, readXattrs, withEntry} from '../../gluster/brick-entry.ts';
+import {describeEntry, digestEntry} from '../../gluster/brick-manifest.ts';
 import {GLUSTERFS_DIRECTORY, RECENT_CTIME_S} from '../../gluster/brick-tree.ts';
-import {classifySpace, RESERVE_BYTES} from '../../membership/space.ts';
+import {quotePath} from '../../store/backup/read-tree.ts';
+import {toScannedFile} from '../../store/backup/scan.ts';
+import {encodeHeader, END_OF_ARCHIVE, getPadding} from '../../store/backup/tar.ts';
+import {describeError} from '../../system/errors.ts';
 import {isErrno, systemError} from '../../system/posix/errno.ts';
 import {AT, AT_FDCWD, toCString} from '../../system/posix/libc.ts';
-import {S_IFDIR, STATX, statx, STATX_SIZE, getFileType} from '../../system/posix/statx.ts';
+import {S_IFDIR, S_IFIFO, STATX, statx, STATX_SIZE, getFileType} from '../../system/posix/statx.ts';
 import {assumeBytePath, type BytePath, joinPath, toBytePath} from '../../system/util/byte-path.ts';
-import {digestEntry} from './digest-entry.ts';
-import {type SeedSummary, type SeedTask, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
-import {type BrickEntry, listNames, withEntry} from '../../gluster/brick-entry.ts';
+import type {ChunkWriter} from '../brick-subprocess.ts';
+import {COPIED_XATTR, type SeedSummary, type SentEntry, SUMMARY_LENGTH_BYTES} from './protocol.ts';
 
 /**
  * An entry's type, inode number and ctime on the brick's disk. The kernel updates that ctime with every change of
@@ -35,7 +37,6 @@ const RECENT = '?';
 const DIRECTORY = 'd';
 const FILE = 'f';
 
-const BATCH_BYTES = 1 << 20;
 const HANDLES = assumeBytePath(GLUSTERFS_DIRECTORY);
 /** The other entries of `.glusterfs` (indices, changelogs, unlinked files) are about one brick only. */
 const HANDLE_DIRECTORY = /^[\da-f]{2}$/;
@@ -59,37 +60,6 @@ const listCopiedNames = (directory: number, path: BytePath): BytePath[] =>
 		path === HANDLES ? HANDLE_DIRECTORY.test(name) : joinPath(path, name) !== HANDLES,
 	);
 
-/** Writes a file in batches, without taking the reserve of a brick on the same disk. */
-class ArchiveFile {
-	readonly #path: string;
-	readonly #fd: number;
-	readonly #batch: Buffer[] = [];
-	#batchBytes = 0;
-
-	constructor(path: string) {
-		this.#path = path;
-		this.#fd = openSync(path, 'w', 0o600);
-	}
-
-	write(...parts: readonly Buffer[]): void {
-		this.#batch.push(...parts);
-		for (const {length} of parts) this.#batchBytes += length;
-		if (this.#batchBytes >= BATCH_BYTES) this.#flush();
-	}
-
-	end(): void {
-		this.#flush();
-		closeSync(this.#fd);
-	}
-
-	#flush(): void {
-		if (classifySpace(statfsSync(dirname(this.#path))).freeBytes < 2 * RESERVE_BYTES)
-			throw systemError('ENOSPC', 'no space for an archive of the brick');
-		writeFileSync(this.#fd, Buffer.concat(this.#batch.splice(0)));
-		this.#batchBytes = 0;
-	}
-}
-
 /**
  * One walk over the brick. Writers wait for the final pass, so it makes as few calls as it can: a directory whose
  * version is unchanged has the same names for the same inodes, and an inode with several names needs only one stat.
@@ -100,15 +70,15 @@ class ExportPass {
 	/** The paths that are gone or will be replaced. A directory that is still one stays, with its unchanged entries. */
 	readonly removed: BytePath[] = [];
 	readonly #previous: CopyState;
-	readonly #archive: ArchiveFile;
+	readonly #write: ChunkWriter;
 	readonly #recentFromS = BigInt(Math.floor(Date.now() / 1000) - RECENT_CTIME_S);
 	/** The first path of each file seen so far, and whether this pass replaces the receiver's inode. */
 	readonly #firstPaths = new Map<Version, {readonly path: BytePath; readonly isSent: boolean}>();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
 
-	constructor(previous: CopyState, archive: ArchiveFile) {
+	constructor(previous: CopyState, write: ChunkWriter) {
 		this.#previous = previous;
-		this.#archive = archive;
+		this.#write = write;
 	}
 
 	/** @throws The system error, also ENOENT if the brick or its `.glusterfs` is missing. */
@@ -180,22 +150,36 @@ class ExportPass {
 		const linkOf = this.#firstPaths.get(version)?.path;
 		if (linkOf !== undefined) {
 			const [target, mtime] = [`./${linkOf}`, {sec: 0n, nsec: 0}];
-			this.#archive.write(
-				...encodeHeader({type: 'hardlink', name, target, mode: 0, uid: 0, gid: 0, size: 0, mtime}),
-			);
+			this.#write(...encodeHeader({type: 'hardlink', name, target, mode: 0, uid: 0, gid: 0, size: 0, mtime}));
 			this.sent.push({path, linkOf});
 			return;
 		}
-		let size = 0;
-		const digest = digestEntry(entry, {
-			onAttributes: member => {
-				({size} = member);
-				this.#archive.write(...encodeHeader(Object.assign(member, {name})));
-			},
-			onContent: chunk => this.#archive.write(chunk),
-		});
-		this.#archive.write(getPadding(size));
-		this.sent.push({path, digest});
+		const {kind, mode, uid, gid, mtime, size: fileSize} = toScannedFile(entry.attributes);
+		if (kind === 'other' && getFileType(entry.attributes) !== S_IFIFO)
+			throw new Error('the filesystem contains a socket or a device');
+		const type = kind === 'other' ? 'fifo' : kind;
+		const size = type === 'file' ? fileSize : 0;
+		const xattrs = readXattrs(entry, COPIED_XATTR);
+		const writeHeader = (target?: Buffer): void =>
+			this.#write(
+				...encodeHeader({
+					type,
+					name,
+					mode,
+					uid,
+					gid,
+					size,
+					mtime,
+					xattrs,
+					target: target?.toString('latin1') ?? '',
+				}),
+			);
+		// The digest must cover the bytes that are sent, so the entry is read only once.
+		if (type !== 'symlink') writeHeader();
+		const description = describeEntry(entry, xattrs, type === 'symlink' ? writeHeader : this.#write);
+		if (description.content === null) throw new Error(`${quotePath(path)} is unreadable`);
+		this.#write(getPadding(size));
+		this.sent.push({path, digest: digestEntry(path, description)});
 		if (!isDirectory(version)) this.#firstPaths.set(version, {path, isSent: true});
 	}
 }
@@ -203,25 +187,31 @@ class ExportPass {
 /**
  * Writes the reply for one pass (protocol.ts). If the brick does not change during the call, applying the reply makes
  * the receiver's copy identical to it, whatever changed during earlier passes.
- * @returns The number of entries sent.
- * @throws The errors of `digestEntry`; ENOSPC before the archive takes the disk's reserve; other system errors.
+ * @param previous The file with the state of the brick as the previous pass sent it; null for pass 0.
+ * @param next The same file for the next pass; null for the final pass.
  */
-export const exportBrick = ({brick, archive, previous, next}: SeedTask & {kind: 'export'}): number => {
-	// Only this function writes the file.
-	const before: CopyState =
-		previous === undefined
-			? {root: undefined, listings: new Map()}
-			: (deserialize(readFileSync(previous)) as CopyState);
-	const file = new ArchiveFile(archive);
-	const pass = new ExportPass(before, file);
-	pass.run(brick);
-	const {removed, sent} = pass;
-	const summary: SeedSummary = {removed, sent};
+export const exportBrick = (
+	write: ChunkWriter,
+	brick: string,
+	previous: string | null,
+	next: string | null,
+): void => {
+	let summary: SeedSummary;
+	try {
+		// Only this function writes the file.
+		const before: CopyState =
+			previous === null
+				? {root: undefined, listings: new Map()}
+				: (deserialize(readFileSync(previous)) as CopyState);
+		const pass = new ExportPass(before, write);
+		pass.run(brick);
+		if (next !== null) writeFileSync(next, serialize(pass.state), {mode: 0o600});
+		summary = {removed: pass.removed, sent: pass.sent};
+	} catch (error) {
+		summary = {removed: [], sent: [], failure: describeError(error)};
+	}
 	const json = Buffer.from(JSON.stringify(summary));
 	const length = Buffer.alloc(SUMMARY_LENGTH_BYTES);
 	length.writeUInt32BE(json.length);
-	file.write(END_OF_ARCHIVE, json, length);
-	file.end();
-	if (next !== undefined) writeFileSync(next, serialize(pass.state), {mode: 0o600});
-	return sent.length;
+	write(END_OF_ARCHIVE, json, length);
 };

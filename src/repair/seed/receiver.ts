@@ -9,8 +9,9 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {computeSetId, hasServer, type Server, type ServerSet} from '../../membership/server-set.ts';
 import {run} from '../../system/subprocess/command.ts';
 import {abortAfter, type Clock, realClock} from '../../system/util/wait.ts';
+import {BrickSubprocess} from '../brick-subprocess.ts';
+import type * as applier from './apply-brick.ts';
 import {type BrickSeedRequest} from './protocol.ts';
-import {runSeedTask} from './run-task.ts';
 
 /** After a pass with at most this many entries, the final pass is expected to be short. */
 const FEW_ENTRIES = 500;
@@ -18,21 +19,24 @@ const FEW_ENTRIES = 500;
 const PASSES_MAX = 5;
 /** The part of `--write-wait` that is left for the steps after the final pass. */
 const LATER_STEPS_MS = 2500;
+/** The progress of a pass is reported at this size, and whenever it has doubled. */
+const FIRST_PROGRESS_BYTES = 16 << 20;
 const REMOVE_TIMEOUT_MS = 600_000;
 
-type CopyProgress = (text: string, done?: number, total?: number) => void;
+type CopyProgress = (text: string) => void;
 
 export interface BrickReceiverOptions {
 	/** The parent directory of this node's bricks. */
 	readonly brickDirectory: string;
-	/** Stores a server's reply in a file. `onProgress` receives the bytes received and expected. */
+	readonly runDirectory: string;
+	/** Stores a server's reply in a file. `onProgress` receives the bytes received so far. */
 	readonly download: (
 		server: NodeUuid,
 		request: BrickSeedRequest,
 		options: {
 			readonly file: string;
 			readonly signal: AbortSignal;
-			readonly onProgress?: ((done: number, total: number) => void) | undefined;
+			readonly onProgress?: ((bytes: number) => void) | undefined;
 		},
 	) => Promise<void>;
 	/** Replaces the empty brick directory for `set` with the complete copy. */
@@ -137,11 +141,11 @@ export class BrickReceiver {
 		const text = `copying the brick of ${session.source.address}`;
 		progress(text);
 		for (let pass = 0, entries = Infinity; entries > FEW_ENTRIES && pass < PASSES_MAX; pass++) {
-			let reported = 0;
-			const onProgress = (done: number, total: number): void => {
-				const [mib, totalMib] = [Math.floor(done / 2 ** 20), Math.floor(total / 2 ** 20)];
-				if (mib >= reported + Math.max(1, totalMib / 20))
-					progress(`${text}, in MiB`, (reported = mib), totalMib);
+			let nextBytes = FIRST_PROGRESS_BYTES;
+			const onProgress = (bytes: number): void => {
+				if (bytes < nextBytes) return;
+				progress(`${text}: ${nextBytes / 2 ** 20} MiB so far`);
+				nextBytes *= 2;
 			};
 			entries = await this.#runPass(session, {signal, onProgress});
 		}
@@ -155,12 +159,10 @@ export class BrickReceiver {
 	): Promise<number> {
 		const startMs = this.#clock.now();
 		const archive = join(this.#work, 'archive');
-		const request = {session: session.id, pass: session.passes++, fencedFor};
+		const request = {copy: session.id, pass: session.passes++, fencedFor};
 		await this.#options.download(session.source.uuid, request, {...options, file: archive});
-		const entries = await runSeedTask(
-			{kind: 'apply', brick: join(this.#work, 'brick'), archive},
-			options.signal,
-		);
+		const subprocess = new BrickSubprocess<typeof applier>(this.#options.runDirectory);
+		const entries = await subprocess.call('applyBrick', [join(this.#work, 'brick'), archive], options.signal);
 		await rm(archive);
 		const tookMs = Math.round(this.#clock.now() - startMs);
 		this.#options.log(

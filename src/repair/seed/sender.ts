@@ -5,31 +5,34 @@ import {lstatOrNull, orNull} from '../../system/backing/files.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {computeSetId} from '../../membership/server-set.ts';
+import {BrickSubprocess} from '../brick-subprocess.ts';
+import type * as exporter from './export-brick.ts';
 import {type BrickSeedRequest} from './protocol.ts';
-import {runSeedTask} from './run-task.ts';
 
 /** The state of a session whose receiver has not requested a pass for this long is removed. */
 const SESSION_EXPIRY_MS = 3_600_000;
 
-/** Serves any number of receivers. Each session has its own files in the spool directory. */
+/** Serves any number of receivers. The state of each session between its passes is a file in the spool directory. */
 export class BrickSender {
 	readonly #spool: string;
 	readonly #getState: () => NodeState | undefined;
+	readonly #subprocess: BrickSubprocess<typeof exporter>;
 
-	/** @param spool A directory for archives and for the state between passes. It is created when needed. */
-	constructor(spool: string, getState: () => NodeState | undefined) {
-		this.#spool = spool;
+	/** @param directories hekafsd's `--state` and `--run`. */
+	constructor(directories: Readonly<Record<'state' | 'run', string>>, getState: () => NodeState | undefined) {
+		this.#spool = join(directories.state, 'seed');
+		this.#subprocess = new BrickSubprocess(directories.run);
 		this.#getState = getState;
 	}
 
 	/**
-	 * Passes the reply to `send`, as a file that is removed afterwards.
+	 * Passes the reply to `send`, as a stream.
 	 * @throws HekafsError HEKAFS_REFUSED without a brick, or if a final pass is requested while clients can still write;
-	 *   the errors of `runSeedTask`, also if the state of the previous pass is gone.
+	 *   the errors of `BrickSubprocess`.
 	 */
 	async handle(
-		{session, pass, fencedFor}: BrickSeedRequest,
-		send: (file: string) => Promise<void>,
+		{copy, pass, fencedFor}: BrickSeedRequest,
+		send: (stream: AsyncGenerator<Buffer>) => Promise<void>,
 		signal: AbortSignal,
 	): Promise<void> {
 		const state = this.#getState();
@@ -39,14 +42,12 @@ export class BrickSender {
 			throw new HekafsError('HEKAFS_REFUSED', 'this server is not fenced for that change');
 		await mkdir(this.#spool, {recursive: true, mode: 0o700});
 		await this.removeExpired();
-		const getPath = (suffix: number | string): string => join(this.#spool, `${session}.${suffix}`);
-		const [archive, previous] = [getPath('tar'), pass === 0 ? undefined : getPath(pass - 1)];
-		const next = fencedFor === undefined ? getPath(pass) : undefined;
+		const previous = pass === 0 ? null : join(this.#spool, `${copy}.${pass - 1}`);
+		const next = fencedFor === undefined ? join(this.#spool, `${copy}.${pass}`) : null;
 		try {
-			await runSeedTask({kind: 'export', brick: state.brick.directory, archive, previous, next}, signal);
-			await send(archive);
+			await send(this.#subprocess.stream('exportBrick', [state.brick.directory, previous, next], signal));
 		} finally {
-			for (const file of [archive, previous ?? []].flat()) await rm(file, {force: true});
+			if (previous !== null) await rm(previous, {force: true});
 		}
 	}
 

@@ -22,8 +22,6 @@ export interface HttpRequestOptions {
 	readonly openSink?: SinkOpener;
 	/** Called when the response headers arrive. */
 	readonly onAnswer?: () => void;
-	/** Called for each interim (1xx) response. */
-	readonly onInterim?: () => void;
 }
 
 export interface HttpResponse {
@@ -55,7 +53,6 @@ export const sendHttpRequest = async (options: HttpRequestOptions): Promise<Http
 			},
 		});
 		request.on('error', reject);
-		request.on('information', () => options.onInterim?.());
 		request.on('response', response => {
 			const status = response.statusCode ?? 0;
 			options.onAnswer?.();

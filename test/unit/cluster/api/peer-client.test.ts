@@ -6,10 +6,9 @@ import {createServer as createTcpServer, type AddressInfo, type Socket} from 'no
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {Readable} from 'node:stream';
-import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {type DownloadSender} from '../../../../src/cluster/api/endpoint.ts';
-import {type DownloadPath} from '../../../../src/cluster/api/peer-endpoints.ts';
+import {type PeerBody} from '../../../../src/cluster/api/peer-endpoints.ts';
 import {createPeerClient, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../../support/http-node.ts';
 import {reservePort} from '../../../support/reserved-port.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
@@ -121,29 +120,19 @@ test("passes on a peer's error with code, message and remedy, without control ch
 	t.is(error.remedy, 'Wait.');
 });
 
-const download = async (
-	t: ExecutionContext,
-	port: number,
-	stallMs = 30_000,
-	path: DownloadPath = '/v1/peer/mirror',
-): Promise<Buffer> => {
+const download = async (t: ExecutionContext, port: number, stallMs = 30_000): Promise<Buffer> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-download-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const options = {file: join(directory, 'file'), signal: new AbortController().signal, stallMs};
 	const client = await createPeerClient(port);
-	await client.download(
-		NODE_A,
-		path,
-		{filesystem: 'f', limitBytes: 1, session: randomUUID(), pass: 0},
-		options,
-	);
+	await client.download(NODE_A, '/v1/peer/mirror', {filesystem: 'f', limitBytes: 1}, options);
 	return readFile(options.file);
 };
 
 test("downloads a file, or reports the sender's error", async t => {
 	const sendSelf = async (_request: object, send: (file: string) => Promise<void>) =>
 		send(import.meta.filename);
-	await using node = await startNode({seeds: {mirror: sendSelf, brick: sendSelf}});
+	await using node = await startNode({seeds: {mirror: sendSelf, brick: async () => Promise.resolve()}});
 	t.deepEqual(await download(t, node.port), await readFile(import.meta.filename));
 	await using refusing = await startNode();
 	await t.throwsAsync(download(t, refusing.port), {code: 'HEKAFS_REFUSED', message: /nothing to send/});
@@ -166,15 +155,17 @@ test('downloads a stream, and fails if its source does', async t => {
 	await t.throwsAsync(downloadStream(chunks, failure), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
-test('waits for a brick whose archive takes longer than the timeout to prepare', async t => {
-	const stallMs = 5000;
-	const handle = async (_request: object, send: (file: string) => Promise<void>): Promise<void> => {
-		await delay(1.5 * stallMs);
-		await send(import.meta.filename);
-	};
-	await using node = await startNode({seeds: {mirror: handle, brick: handle}});
-	await t.throwsAsync(download(t, node.port, stallMs), {message: /did not respond/});
-	t.deepEqual(await download(t, node.port, stallMs, '/v1/peer/brick'), await readFile(import.meta.filename));
+test('rejects a request of version 0.4.0 for a brick, whose digests differ', async t => {
+	await using node = await startNode();
+	const client = await createPeerClient(node.port);
+	// The cast: that version names the first field differently.
+	const request = {session: randomUUID(), pass: 0} as unknown as PeerBody<'/v1/peer/brick'>;
+	const options = {file: '/dev/null', signal: new AbortController().signal};
+	const error = await t.throwsAsync(client.download(NODE_A, '/v1/peer/brick', request, options), {
+		instanceOf: HekafsError,
+		code: 'HEKAFS_PEER_INVALID',
+	});
+	t.regex(error.remedy!, /same version/);
 });
 
 test('fails a download that is cut short or stalls', async t => {

@@ -3,9 +3,11 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
 import {machineReasonFor} from '../../../../src/cluster/identity/reasons.ts';
-import {CREDIBILITY, decodeManifest} from '../../../../src/repair/quorum-loss/manifest.ts';
+import {CREDIBILITY} from '../../../../src/repair/quorum-loss/manifest.ts';
+import {decodeManifest} from '../../../../src/repair/quorum-loss/protocol.ts';
+import {archiveSource, scanSource} from '../../../../src/repair/quorum-loss/read-source.ts';
 import {Recovery, type RecoveryOptions} from '../../../../src/repair/quorum-loss/recovery.ts';
-import {identifyArchived, scanSource, surveySources} from '../../../../src/repair/quorum-loss/sources.ts';
+import {identifyArchived, surveySources} from '../../../../src/repair/quorum-loss/sources.ts';
 import {requireSpace} from '../../../../src/repair/quorum-loss/space.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
@@ -17,7 +19,7 @@ test("reads an archived brick without GlusterFS' directories, and names files th
 	const brick = new ScratchMirror(t);
 	for (const name of ['.glusterfs/x', '.glusterfs-anonymous-inode-1/x', '.glusterfs-notes', '.hekafs/set'])
 		brick.write(name, 'x');
-	const summary = await scanSource(await identifyArchived(brick.tree));
+	const summary = await scanSource(brick.tree, await identifyArchived(brick.tree));
 	t.deepEqual([...decodeManifest(summary.manifest).keys()], ['', '.glusterfs-notes']);
 	t.like(summary, {kind: 'brick', omitted: 1});
 	t.regex(summary.defects[0]!, /^".glusterfs-notes" was never healed.*cp -a/);
@@ -28,20 +30,23 @@ test('lists and reads an archived mirror, whose checksums are comparable with th
 	mirror.write('f', 'one');
 	await mirror.scan();
 	await mirror.store.archive(retired, () => undefined);
-	const {sources, archives} = await surveySources({
-		self: uuidOf(1),
-		state: undefined,
-		mirrorDirectory: mirror.directory,
-		brickDirectory: join(retired, 'missing'),
-		retiredDirectories: [retired, join(retired, 'missing')],
-	});
+	const {sources, archives} = await surveySources(
+		{
+			self: uuidOf(1),
+			state: undefined,
+			mirrorDirectory: mirror.directory,
+			brickDirectory: join(retired, 'missing'),
+			retiredDirectories: [retired, join(retired, 'missing')],
+		},
+		scanSource,
+	);
 	t.deepEqual([sources.length, archives.length], [0, 1]);
-	const archived = decodeManifest((await scanSource(await identifyArchived(archives[0]!))).manifest).get(
-		FILE,
-	)!;
+	const archived = decodeManifest(
+		(await scanSource(archives[0]!, await identifyArchived(archives[0]!))).manifest,
+	).get(FILE)!;
 	t.is(archived.credibility, CREDIBILITY.mirror);
 	const readAsBrick = async (): Promise<string | undefined> =>
-		decodeManifest((await scanSource({kind: 'brick', directory: mirror.tree})).manifest).get(FILE)?.content;
+		decodeManifest((await scanSource(mirror.tree, 'brick')).manifest).get(FILE)?.content;
 	t.is(await readAsBrick(), archived.content);
 	mirror.write('f', 'two');
 	t.not(await readAsBrick(), archived.content);
@@ -53,15 +58,33 @@ test('lists only usable directories, among them bricks that the state file does 
 	for (const name of ['bricks/old/.hekafs/set', 'bricks/.seed/.hekafs/set', 'bricks/empty/.glusterfs/x'])
 		state.write(name, '');
 	for (const name of ['identity-a/copy/tree/f', 'identity-b/node.pem']) state.write(`retired/${name}`, '');
-	const {archives, problems} = await surveySources({
-		self: uuidOf(1),
-		state: undefined,
-		mirrorDirectory: join(state.tree, 'copy'),
-		brickDirectory: join(state.tree, 'bricks'),
-		retiredDirectories: [join(state.tree, 'retired')],
-	});
+	const {archives, problems} = await surveySources(
+		{
+			self: uuidOf(1),
+			state: undefined,
+			mirrorDirectory: join(state.tree, 'copy'),
+			brickDirectory: join(state.tree, 'bricks'),
+			retiredDirectories: [join(state.tree, 'retired')],
+		},
+		scanSource,
+	);
 	t.deepEqual(archives, [join(state.tree, 'bricks/old'), join(state.tree, 'retired/identity-a/copy')]);
 	t.true(problems[0]!.endsWith(`recover --from ${archives[0]!}`));
+});
+
+test('refuses to archive a brick in which a file is written or removed meanwhile', async t => {
+	const brick = new ScratchMirror(t);
+	for (const [name, change] of [
+		['a', () => fs.appendFileSync(join(brick.tree, 'a'), 'x')],
+		['b', () => fs.rmSync(join(brick.tree, 'b'), {force: true})],
+	] as const) {
+		// The first chunk is written while the first file is being read.
+		for (const each of ['a', 'b']) brick.write(each, 'x'.repeat(1 << 20));
+		await t.throwsAsync(archiveSource(change, brick.tree, 'brick'), {
+			code: 'HEKAFS_BUSY',
+			message: new RegExp(`^"${name}" changed`),
+		});
+	}
 });
 
 test('refuses a source whose copies do not fit on the disk', async t => {
@@ -74,7 +97,7 @@ test('refuses a source whose copies do not fit on the disk', async t => {
 test('refuses every kind of recovery on a clone', async t => {
 	const notJoined = machineReasonFor.duplicate('h1');
 	// The cast: the refusal precedes any use of the other options.
-	const options = {backend: 'gluster', loop: {notJoined, decision: {reasons: [notJoined]}}};
+	const options = {backend: 'gluster', directories: {}, loop: {notJoined, decision: {reasons: [notJoined]}}};
 	const recovery = new Recovery(options as unknown as RecoveryOptions);
 	const caller = {signal: new AbortController().signal, progress: () => undefined, line: () => undefined};
 	for (const keep of [false, true])

@@ -51,19 +51,15 @@ class Bricks {
 		execFileSync('sh', ['-ec', script], {cwd: this.source});
 	}
 
-	export(): number {
-		const previous = fs.existsSync(this.#versions) ? this.#versions : undefined;
-		return exportBrick({
-			kind: 'export',
-			brick: this.source,
-			archive: this.archive,
-			previous,
-			next: this.#versions,
-		});
+	export(): void {
+		const previous = fs.existsSync(this.#versions) ? this.#versions : null;
+		const written: Buffer[] = [];
+		exportBrick((...chunks) => written.push(...chunks), this.source, previous, this.#versions);
+		fs.writeFileSync(this.archive, Buffer.concat(written));
 	}
 
 	async apply(): Promise<number> {
-		return applyBrick({kind: 'apply', brick: this.copy, archive: this.archive});
+		return applyBrick(this.copy, this.archive);
 	}
 
 	async pass(): Promise<number> {
@@ -132,10 +128,10 @@ test('a later pass removes an extended attribute of a directory', async t => {
 	bricks.assertIdentical(t);
 });
 
-test('refuses a source without `.glusterfs`, whose copy would lose all handles', t => {
+test('refuses a source without `.glusterfs`, whose copy would lose all handles', async t => {
 	const bricks = new Bricks(t);
 	bricks.shell('rm -r .glusterfs');
-	t.throws(() => bricks.export(), {message: /is not a brick/});
+	await t.throwsAsync(bricks.pass(), {message: /is not a brick/});
 });
 
 const CHURN = `const fs = require('node:fs');
@@ -176,5 +172,5 @@ test('rejects an archive whose content was altered, and a socket', async t => {
 	const server = createServer().listen(join(bricks.source, 'socket'));
 	t.teardown(() => void server.close());
 	await once(server, 'listening');
-	t.throws(() => bricks.export(), {message: /a socket or a device/});
+	await t.throwsAsync(bricks.pass(), {message: /a socket or a device/});
 });

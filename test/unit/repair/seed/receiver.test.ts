@@ -1,7 +1,7 @@
 /** A receiver and a sender of a brick, connected without a network. */
 import {randomUUID} from 'node:crypto';
 import * as fs from 'node:fs';
-import {copyFile, rename} from 'node:fs/promises';
+import {rename, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -24,12 +24,13 @@ const setUp = (t: ExecutionContext) => {
 	// The sender reads only these fields.
 	const getState = () =>
 		({brick: {directory: at('source')}, pending: world.isFenced ? {change: {to: TO}} : null}) as NodeState;
-	const sender = new BrickSender(at('spool'), getState);
+	const sender = new BrickSender({state: scratch, run: scratch}, getState);
 	const receiver = new BrickReceiver({
 		brickDirectory: at('bricks'),
+		runDirectory: scratch,
 		download: async (server, request, {file, signal}) => {
 			if (world.down.has(server)) throw new Error('unreachable');
-			await sender.handle(request, async archive => copyFile(archive, file), signal);
+			await sender.handle(request, async archive => writeFile(file, archive), signal);
 		},
 		install: async copy => rename(copy, at('bricks/new')),
 		log: text => world.messages.push(text),
@@ -51,7 +52,7 @@ test('installs the copy with the changes up to the fence, and leaves nothing els
 	t.true(await receiver.finish(TO, 0, installAtOnce));
 	await receiver.discard();
 	t.is(fs.readFileSync(at('bricks/new/f'), 'utf8'), 'late');
-	t.deepEqual([fs.readdirSync(at('bricks')), fs.readdirSync(at('spool'))], [['new'], []]);
+	t.deepEqual([fs.readdirSync(at('bricks')), fs.readdirSync(at('seed'))], [['new'], []]);
 });
 
 test('installs nothing if the sender is not fenced', async t => {
@@ -94,8 +95,8 @@ test('serves two receivers at once', async t => {
 	const {world, sender, receiver, copy} = setUp(t);
 	await copy();
 	await sender.handle(
-		{session: randomUUID(), pass: 0},
-		async () => Promise.resolve(),
+		{copy: randomUUID(), pass: 0},
+		async archive => writeFile('/dev/null', archive),
 		new AbortController().signal,
 	);
 	world.isFenced = true;

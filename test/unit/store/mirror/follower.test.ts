@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
-import {listMirror} from '../../../../src/repair/scrub/list-tree.ts';
+import {listMirror} from '../../../../src/repair/scrub/brick-reader.ts';
 import {type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
 import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
@@ -475,7 +475,7 @@ const restartWithListings = async (
 	await whileDown(mirror, bricks);
 	async function* list({directory}: ScratchMirror, verifies = false) {
 		await fs.promises.access(directory);
-		yield listMirror(directory, null, Infinity, verifies).listed;
+		yield listMirror(directory, null, verifies, Infinity).listed;
 	}
 	async function* listBrick(brick: ScratchMirror) {
 		for await (const page of list(brick)) yield page.map(([path, digest]) => [path, digest] as const);
