@@ -4,20 +4,14 @@ import {mkdir, readdir, stat} from 'node:fs/promises';
 import {join} from 'node:path';
 import {openBacking} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
-import {isBrickRunning, startBrick} from '../../src/gluster/brick.ts';
+import {findBrick, startBrick} from '../../src/gluster/brick.ts';
 import {
 	checkBrick,
 	prepareBrick,
 	replaceEmptyBrick,
 	setBrickAside,
 } from '../../src/gluster/brick-directory.ts';
-import {
-	mountGeneration,
-	parsePendingCount,
-	parseReplicateState,
-	PENDING_XATTR,
-	REPLICATE_META,
-} from '../../src/gluster/client-mount.ts';
+import {mountGeneration, parseReplicateState, REPLICATE_META} from '../../src/gluster/client-mount.ts';
 import {writeProbeFile} from '../../src/repair/brick-health/disk-monitor.ts';
 import {mount, umount2} from '../../src/system/posix/mount.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
@@ -50,8 +44,6 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 		);
 		t.deepEqual(state?.up, [true]);
 		t.deepEqual(state?.pendingKeys, ['trusted.afr.cfs-1']);
-		t.true(state?.hasQuorum);
-		t.is(parsePendingCount((await backing.call('getxattr', ['', PENDING_XATTR], CALL_OPTIONS))!), 0);
 		const space = await backing.call('statfs', [], CALL_OPTIONS);
 		t.true(space.availableBytes > 0 && space.availableBytes <= space.totalBytes);
 		t.true((await backing.call('stat', ['a.conf'], CALL_OPTIONS))!.ino > 0n);
@@ -62,7 +54,7 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 	await t.throwsAsync(stat(mount.directory), {code: 'ENOENT'});
 	t.true(await lab.stop(1));
 	t.false(await lab.stop(1));
-	t.false(await isBrickRunning(lab.runDirectory(1)));
+	t.is(await findBrick(lab.runDirectory(1)), undefined);
 	t.deepEqual(await lab.leftovers(), []);
 	t.deepEqual(await readdir(join(lab.directory, 'run')), ['gen']);
 });

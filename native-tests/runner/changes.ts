@@ -49,6 +49,8 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 		'repair/resurrected-files repair/reverted-write cluster/differential recovery/power-cut',
 	'src/repair/brick-health/':
 		'cluster/bad- cluster/nearly-full repair/full-disk repair/rollback repair/dead-client repair/mistaken',
+	'src/repair/brick-process.ts': 'repair/scrub membership/new-server recovery/recover',
+	'src/repair/brick-subprocess.ts': 'repair/scrub membership/new-server recovery/recover',
 	'src/repair/purge/': 'repair/purge',
 	'src/repair/quorum-loss/': 'recovery/recover recovery/off-in-turns',
 	'src/repair/scrub/': 'repair/scrub repair/automatic-scrub repair/xattr-budget repair/reverted-write',

@@ -1,17 +1,22 @@
 /** Counts, clears and sets a brick's pending counters (`trusted.afr.*`), with which AFR blames a server that needs healing. */
 import {lstat} from 'node:fs/promises';
 import {join} from 'node:path';
-import {type Backing, openBacking} from '../system/backing/backing.ts';
 import {entryPath} from '../system/backing/beneath.ts';
 import {orNull} from '../system/backing/files.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../system/posix/errno.ts';
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../system/posix/pooled.ts';
-import {type InspectedDirectories, readIndex, walkDirectories} from './brick-tree.ts';
-import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} from './client-mount.ts';
+import {
+	CHANGELOG_BYTES,
+	CHANGELOG_OFFSETS,
+	type InspectedDirectories,
+	readIndex,
+	walkDirectories,
+} from './brick-tree.ts';
+import {mountTemporarily, parseReplicateState, REPLICATE_META} from './client-mount.ts';
 import {CLIENT_PREFIX} from './volfile.ts';
-import {realClock, sleep} from '../system/util/wait.ts';
+import {pollUntil} from '../system/util/wait.ts';
 
 const MAX_VALUE_BYTES = 256;
 
@@ -67,7 +72,7 @@ export const findBlamed = async (directory: string, clientNames: readonly string
 	// The heal of a directory indexes its new entries, and then clears its own counter.
 	for (let before = -1; before < seen.size;) {
 		before = seen.size;
-		for await (const {path} of readIndex(directory, 'xattrop', seen)) {
+		for await (const {path} of readIndex(directory, 'xattrop', {seen})) {
 			const remaining = clientNames.filter(name => !blamed.has(name));
 			if (remaining.length === 0) return blamed;
 			for (const name of (await readBlameByHandle(path, remaining)).keys()) blamed.add(name);
@@ -87,13 +92,8 @@ export const snapshotBlame = async (
 	clientNames: readonly string[],
 ): Promise<(obsolete: readonly string[]) => Promise<number>> => {
 	const files = new Map<string, ReadonlyMap<string, Buffer>>();
-	try {
-		for await (const {path} of readIndex(directory, 'xattrop'))
-			files.set(path, await readBlameByHandle(path, clientNames));
-	} catch (error) {
-		// A new brick has no index yet.
-		if (!hasErrorCode(error, 'ENOENT')) throw error;
-	}
+	for await (const {path} of readIndex(directory, 'xattrop', {mayBeNew: true}))
+		files.set(path, await readBlameByHandle(path, clientNames));
 	return async obsolete => {
 		let removed = 0;
 		for (const [path, before] of files)
@@ -190,9 +190,8 @@ export interface MarkOptions {
 	/** For mount points, pid files and volfiles. Must be below the run directory, so that `cleanStale` finds them. */
 	readonly tmpDirectory: string;
 	readonly logFile: string;
-	/** Deadline for each step. */
+	/** How long to wait for all servers to connect. */
 	readonly timeoutMs?: number;
-	readonly signal?: AbortSignal;
 }
 
 /** GF_CLIENT_PID_ADD_REPLICA_MOUNT. Any other client gets EPERM for `trusted.add-brick`. */
@@ -202,78 +201,24 @@ const MARK_TIMEOUT_MS = 20_000;
 const CALL_TIMEOUT_MS = 10_000;
 const POLL_MS = 20;
 const MARK_NAME = 'mark';
-const MAX_XATTR_BYTES = 256;
 const MAX_META_BYTES = 65_536;
 
-const markFailed = (reason: string, cause?: unknown): HekafsError =>
+const markFailed = (reason: string): HekafsError =>
 	new HekafsError('HEKAFS_BRICK_FAILED', `cannot mark the new brick for healing: ${reason}`, {
-		cause,
 		remedy: 'All servers of the new set must be up and reachable. Nothing was changed; try again.',
 	});
-
-/** Mounts the new set, runs `work` on a `Backing`, and unmounts even if a call hangs. */
-const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<T>): Promise<T> => {
-	const mount: ClientMount = await mountGeneration({
-		volfile: o.volfile,
-		directory: join(o.tmpDirectory, MARK_NAME),
-		runDirectory: o.tmpDirectory,
-		name: MARK_NAME,
-		logFile: o.logFile,
-		clientPid: ADD_BRICK_CLIENT_PID,
-	});
-	const backing = openBacking({root: mount.directory, connection: mount.connection});
-	try {
-		return await work(backing);
-	} finally {
-		if (backing.unresponsive) mount.abort();
-		await backing[Symbol.asyncDispose]();
-		await mount.unmount();
-	}
-};
-
-/**
- * Polls until `check` returns a value. HEKAFS_MOUNT_LOST is retried, since the servers may not be connected yet.
- * @throws HekafsError HEKAFS_BRICK_FAILED with `failure` as its text when the deadline passes.
- */
-const pollMount = async <T>(
-	o: MarkOptions,
-	failure: string,
-	check: () => Promise<T | undefined>,
-): Promise<T> => {
-	const deadline = realClock.now() + (o.timeoutMs ?? MARK_TIMEOUT_MS);
-	for (;;) {
-		o.signal?.throwIfAborted();
-		let lastError: unknown;
-		try {
-			const value = await check();
-			if (value !== undefined) return value;
-		} catch (error) {
-			if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST') throw error;
-			lastError = error;
-		}
-		if (realClock.now() >= deadline) throw markFailed(failure, lastError);
-		await sleep(realClock, POLL_MS);
-	}
-};
 
 /**
  * Whether a changelog of the root is the add-brick mark, which sets all three counters (data, metadata, entries).
  * A changelog left from the server's earlier membership has no data counter, because a directory has no data.
  */
 export const isMarkValue = (value: Buffer | null): boolean =>
-	value?.length === 12 && [0, 4, 8].every(at => value.readUInt32BE(at) !== 0);
+	value?.length === CHANGELOG_BYTES &&
+	Object.values(CHANGELOG_OFFSETS).every(at => value.readUInt32BE(at) !== 0);
 
-/** Whether the local brick in `directory` carries the add-brick mark for the new brick. */
-export const isMarked = async (directory: string, newClientName: string): Promise<boolean> => {
-	const value = Buffer.alloc(MAX_XATTR_BYTES);
-	const size = await lgetxattr(
-		cstring(directory),
-		cstring(`trusted.afr.${newClientName}`),
-		value,
-		value.length,
-	);
-	return isMarkValue(size < 0 ? null : value.subarray(0, size));
-};
+/** Whether the local brick in `directory` carries the add-brick mark for the new brick. Throws as `readBlame`. */
+export const isMarked = async (directory: string, newClientName: string): Promise<boolean> =>
+	isMarkValue((await readBlame(directory, [newClientName])).get(newClientName) ?? null);
 
 /**
  * Marks a new, empty brick as a heal target. This must precede any ordinary mount of the new set: GlusterFS heals only
@@ -283,19 +228,30 @@ export const isMarked = async (directory: string, newClientName: string): Promis
  * @throws HekafsError HEKAFS_BRICK_FAILED, HEKAFS_TIMEOUT, HEKAFS_MOUNT_LOST, or any error of `mountGeneration`. No
  *   mount is left behind.
  */
-export const markNewBrick = async (o: MarkOptions): Promise<void> =>
-	withMount(o, async backing => {
-		await pollMount(o, 'not all servers of the new set are up', async () => {
-			const text = await backing.call('read', [REPLICATE_META, MAX_META_BYTES], {
-				timeoutMs: CALL_TIMEOUT_MS,
-			});
-			const state = text === null ? undefined : parseReplicateState(text.toString());
-			if (state === undefined) return undefined;
-			if (state.childCount !== o.childCount || !state.pendingKeys.includes(`trusted.afr.${o.newClientName}`))
-				throw markFailed('the mounted set is not the new one');
-			return state.up.every(Boolean) ? true : undefined;
-		});
-		await backing.call('setxattr', ['', ADD_BRICK_XATTR, Buffer.from(o.newClientName)], {
-			timeoutMs: CALL_TIMEOUT_MS,
-		});
+export const markNewBrick = async (o: MarkOptions): Promise<void> => {
+	await using mount = await mountTemporarily({
+		volfile: o.volfile,
+		directory: join(o.tmpDirectory, MARK_NAME),
+		runDirectory: o.tmpDirectory,
+		name: MARK_NAME,
+		logFile: o.logFile,
+		clientPid: ADD_BRICK_CLIENT_PID,
 	});
+	const limit = {timeoutMs: CALL_TIMEOUT_MS};
+	const areAllUp = async (): Promise<boolean> => {
+		const text = await mount.backing
+			.call('read', [REPLICATE_META, MAX_META_BYTES], limit)
+			.catch((error: unknown) => {
+				// The servers may not be connected yet.
+				if (getErrorCode(error) !== 'HEKAFS_MOUNT_LOST') throw error;
+			});
+		const state = parseReplicateState(text?.toString() ?? '');
+		if (state === undefined) return false;
+		if (state.childCount !== o.childCount || !state.pendingKeys.includes(blameXattr(o.newClientName)))
+			throw markFailed('the mounted set is not the new one');
+		return state.up.every(Boolean);
+	};
+	if (!(await pollUntil(areAllUp, {intervalMs: POLL_MS, timeoutMs: o.timeoutMs ?? MARK_TIMEOUT_MS})))
+		throw markFailed('not all servers of the new set are up');
+	await mount.backing.call('setxattr', ['', ADD_BRICK_XATTR, Buffer.from(o.newClientName)], limit);
+};

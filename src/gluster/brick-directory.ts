@@ -11,26 +11,22 @@ import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../system/posix/attr
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../system/posix/pooled.ts';
 import {entryPath} from '../system/backing/beneath.ts';
+import {orNull} from '../system/backing/files.ts';
 import {formatTimestamp} from '../system/util/format-timestamp.ts';
-import {walkDirectories, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from './brick-tree.ts';
-import {mapNoSpace, noSpaceError} from './daemon.ts';
+import {noSpaceError} from '../system/util/replace-file.ts';
+import {formatUuid, walkDirectories, GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from './brick-tree.ts';
+import {mapNoSpace} from './daemon.ts';
 import {EXT4_MIN_BLOCK_BYTES} from './xattr-budget.ts';
 
 const VOLUME_ID = cstring('trusted.glusterfs.volume-id');
 const VOLUME_ID_BYTES = 16;
 
 const uuidToBytes = (uuid: string): Buffer => Buffer.from(uuid.replaceAll('-', ''), 'hex');
-const uuidFromBytes = (bytes: Buffer): string =>
-	bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, '$1-$2-$3-$4-$5');
 
 /** Makes the entries of a directory durable. */
 export const syncDirectory = async (path: string): Promise<void> => {
-	const handle = await open(path, 'r');
-	try {
-		await handle.sync();
-	} finally {
-		await handle.close();
-	}
+	await using handle = await open(path, 'r');
+	await handle.sync();
 };
 
 const setVolumeId = async (directory: string, filesystemId: string, displayPath: string): Promise<void> => {
@@ -143,23 +139,9 @@ export const checkBrick = async (directory: string, filesystemId: string): Promi
 			cause: new Error(`getxattr trusted.glusterfs.volume-id: ${errnoName(size)}`),
 			remedy: 'Run as root, and check the disk that holds this path.',
 		});
-	const volumeId = uuidFromBytes(value.subarray(0, size));
+	const volumeId = formatUuid(value.toString('hex', 0, size));
 	return volumeId === filesystemId ? {kind: 'ok'} : {kind: 'foreign', volumeId};
 };
-
-/**
- * Chooses the directory for retired bricks. It must be on the brick's filesystem, because a brick is renamed, never
- * copied.
- * @param getDevice Returns the st_dev of an existing path.
- */
-const chooseRetiredDirectory = async (
-	bricks: string,
-	retiredDirectory: string,
-	getDevice: (path: string) => Promise<number>,
-): Promise<string> =>
-	(await getDevice(bricks)) === (await getDevice(retiredDirectory))
-		? retiredDirectory
-		: join(bricks, 'retired');
 
 /**
  * Moves a stopped brick to `<retired>/<date>-<name>` instead of deleting it (invariant P7).
@@ -174,11 +156,9 @@ export const setBrickAside = async (
 ): Promise<string | undefined> => {
 	await mkdir(preferredDirectory, {recursive: true, mode: 0o700});
 	await mkdir(dirname(directory), {recursive: true, mode: 0o700});
-	const retiredDirectory = await chooseRetiredDirectory(
-		dirname(directory),
-		preferredDirectory,
-		async path => (await stat(path)).dev,
-	);
+	// A brick is renamed, never copied.
+	const isSameDisk = (await stat(dirname(directory))).dev === (await stat(preferredDirectory)).dev;
+	const retiredDirectory = isSameDisk ? preferredDirectory : join(dirname(directory), 'retired');
 	await mkdir(retiredDirectory, {recursive: true, mode: 0o700});
 	const taken = new Set(await readdir(retiredDirectory));
 	const wanted = `${formatTimestamp(now)}-${basename(directory)}`;
@@ -262,10 +242,7 @@ const YEAR = /^\d{4}$/;
  */
 export const removeOldChangelogs = async (brick: string): Promise<void> => {
 	const top = join(brick, CHANGELOG_DIRECTORY);
-	const names = await readdir(top).catch((error: unknown) => {
-		if (hasErrorCode(error, 'ENOENT')) return [];
-		throw error;
-	});
+	const names = (await orNull(readdir(top))) ?? [];
 	// Keep the directories: if GlusterFS fails to create them, it records nothing for an hour.
 	for (const name of names.filter(each => YEAR.test(each)))
 		for (const entry of await readdir(join(top, name), {recursive: true, withFileTypes: true}))

@@ -2,8 +2,8 @@
 import {mkdir, readdir, readFile, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../system/errors.ts';
+import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {pollUntil} from '../system/util/wait.ts';
-import {writePrivateFile} from './daemon.ts';
 import {sendSignal, type VerifiedProcess} from './process.ts';
 
 const DUMP_WAIT = {intervalMs: 20, timeoutMs: 3000};
@@ -38,7 +38,7 @@ export const listLockHolders = async (
 	const optionsFile = `/run/gluster/glusterdump.${brick.pid}.options`;
 	try {
 		await mkdir(directory, {recursive: true, mode: 0o700});
-		await writePrivateFile(optionsFile, `path=${directory}\ninode=yes\ninodectx=yes\n`);
+		await replaceFileAsync(optionsFile, `path=${directory}\ninode=yes\ninodectx=yes\n`);
 		sendSignal(brick, 'SIGUSR1');
 		// The file gets this name when it is complete.
 		const name = await pollUntil(

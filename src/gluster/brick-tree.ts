@@ -1,12 +1,13 @@
 /** Reads a brick directly from disk: its directory tree, and GlusterFS' indices of files that may need healing. */
+import {randomUUID} from 'node:crypto';
 import {type BigIntStats, type Dirent} from 'node:fs';
-import {lstat, opendir, readdir} from 'node:fs/promises';
+import {link, lstat, opendir, readdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {DEPTH_MAX} from '../system/backing/beneath.ts';
 import {hasErrorCode, systemError} from '../system/posix/errno.ts';
 import {type BytePath, toBytePath, joinPath} from '../system/util/byte-path.ts';
-import {open} from '../system/backing/files.ts';
+import {lstatOrNull, open, orNull} from '../system/backing/files.ts';
 import {procFdPath} from '../system/posix/blocking.ts';
 import {close, O} from '../system/posix/files.ts';
 import {cstring} from '../system/posix/libc.ts';
@@ -153,14 +154,10 @@ export const getHandlePath = (directory: string, gfid: string): string =>
  */
 export const resolveGfid = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
 	const handle = getHandlePath(directory, gfid);
-	try {
-		const found = await lstat(handle);
-		const isDirectory = found.isSymbolicLink() && found.nlink === 1;
-		return {gfid, path: isDirectory ? `${handle}/.` : handle, isDirectory};
-	} catch (error) {
-		if (hasErrorCode(error, 'ENOENT')) return undefined;
-		throw error;
-	}
+	const found = await lstatOrNull(handle);
+	if (found === null) return undefined;
+	const isDirectory = found.isSymbolicLink() && found.nlink === 1n;
+	return {gfid, path: isDirectory ? `${handle}/.` : handle, isDirectory};
 };
 
 /**
@@ -186,20 +183,49 @@ export type IndexName = (typeof INDEX_NAMES)[number];
  * Yields the existing files in an index.
  * @param directory The brick directory.
  * @param seen Gfids to skip. The others are added.
+ * @param mayBeNew A brick that has never run has no index. With this option, it counts as empty.
  * @throws The system error if the brick has no index.
  */
 export const readIndex = async function* (
 	directory: string,
 	name: IndexName,
-	seen = new Set<string>(),
+	{seen = new Set<string>(), mayBeNew = false} = {},
 ): AsyncGenerator<IndexedFile> {
-	for (const [i, gfid] of (await readdir(join(directory, INDICES_DIRECTORY, name))).entries()) {
+	const listing = readdir(join(directory, INDICES_DIRECTORY, name));
+	for (const [i, gfid] of ((await (mayBeNew ? orNull(listing) : listing)) ?? []).entries()) {
 		if (i % YIELD_EVERY === YIELD_EVERY - 1) await yieldToEventLoop();
 		if (!GFID.test(gfid) || seen.has(gfid)) continue;
 		seen.add(gfid);
 		const file = await resolveGfid(directory, gfid);
 		if (file !== undefined) yield file;
 	}
+};
+
+/** Well below ext4's limit of 65,000 links per file. */
+const LINKS_MAX = 10_000;
+
+/**
+ * Returns a function that adds a gfid to the index of pending heals, and throws the system error. The brick may be
+ * running: a heal removes an entry whether or not the brick has added it (`_index_action` in index.c).
+ */
+export const createIndexWriter = (brick: string): ((gfid: string) => Promise<void>) => {
+	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
+	let base = '';
+	let links = 0;
+	return async gfid => {
+		// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).
+		if (links++ % LINKS_MAX === 0) base = join(index, `xattrop-${randomUUID()}`);
+		for (;;)
+			try {
+				await link(base, join(index, gfid));
+				return;
+			} catch (error) {
+				if (hasErrorCode(error, 'EEXIST')) return;
+				if (!hasErrorCode(error, 'ENOENT')) throw error;
+				// Whenever the brick lists its index, it removes base files without entries (`check_delete_stale_index_file`).
+				await writeFile(base, '');
+			}
+	};
 };
 
 /**

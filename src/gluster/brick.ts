@@ -10,9 +10,9 @@ import {
 	listTcpSockets,
 	shutDownSocket,
 } from '../system/posix/tcp-sockets.ts';
+import {noSpaceError} from '../system/util/replace-file.ts';
 import {
 	isFull,
-	noSpaceError,
 	logRemedy,
 	getPidFile,
 	findDaemonWithVolfile,
@@ -30,7 +30,6 @@ export interface BrickOptions {
 	readonly port: number;
 	readonly runDirectory: string;
 	readonly logFile: string;
-	readonly timeoutMs?: number;
 	/** Called before the brick starts, while no process uses it. Not called if the directory does not exist. */
 	readonly whileStopped?: () => Promise<void>;
 }
@@ -136,22 +135,17 @@ export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 		volfile: o.volfile,
 		logFile: o.logFile,
 		args: ['--process-name', 'brick'],
-		timeoutMs: o.timeoutMs,
 	});
 	if (start.kind === 'started') return start.process;
 	if (start.messages.length === 0)
 		for (const path of [o.directory, o.logFile, o.runDirectory])
-			if (await isFull(path)) throw noSpaceError(path);
+			if (await isFull(path)) throw noSpaceError(path, undefined);
 	throw explainBrickFailure(o, start.exitCode, start.messages);
 };
 
 /** Returns the running brick process, if any. */
 export const findBrick = async (runDirectory: string): Promise<VerifiedProcess | undefined> =>
 	findProcess(getPidFile({runDirectory, name: NAME}));
-
-/** Whether the brick process is running. */
-export const isBrickRunning = async (runDirectory: string): Promise<boolean> =>
-	(await findBrick(runDirectory)) !== undefined;
 
 /**
  * Stops the brick.

@@ -3,6 +3,7 @@
  * state in its virtual `.meta` directory.
  */
 import {rm} from 'node:fs/promises';
+import {type Backing, openBacking} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';
 import {FuseConnection} from '../system/posix/mount.ts';
 import {
@@ -27,8 +28,6 @@ import {realClock, sleep} from '../system/util/wait.ts';
 
 /** Relative to the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
 export const REPLICATE_META = '.meta/graphs/active/afr/private';
-/** A virtual xattr on any file in the mount: the number of entries that one brick lists as pending heals. */
-export const PENDING_XATTR = 'glusterfs.xattrop_index_count';
 
 /** State of cluster/replicate, see docs/design/GLUSTER.md. Arrays have one element for each child, in the volfile's order. */
 interface ReplicateState {
@@ -36,9 +35,6 @@ interface ReplicateState {
 	readonly up: readonly boolean[];
 	/** `trusted.afr.<client translator>`, in the order of the bricks. */
 	readonly pendingKeys: readonly string[];
-	readonly quorumType: string | undefined;
-	/** Whether quorum is met. */
-	readonly hasQuorum: boolean;
 }
 
 /** A sanity limit: GlusterFS allows fewer children in a replica set. */
@@ -66,15 +62,7 @@ export const parseReplicateState = (text: string): ReplicateState | undefined =>
 		childCount,
 		up: children.map(child => child.up === '1'),
 		pendingKeys: children.map(child => child.pendingKey!),
-		quorumType: values.get('quorum-type'),
-		hasQuorum: values.get('up') === '1',
 	};
-};
-
-/** Parses PENDING_XATTR (decimal digits and a trailing NUL). Returns undefined if it is malformed. */
-export const parsePendingCount = (value: Buffer): number | undefined => {
-	const text = value.toString('latin1').replace(/\0$/, '');
-	return /^\d{1,15}$/.test(text) ? Number(text) : undefined;
 };
 
 export interface ClientMountOptions {
@@ -91,7 +79,6 @@ export interface ClientMountOptions {
 	readonly cacheTimeoutS?: number;
 	/** Negative values identify GlusterFS' internal clients (-12: add-brick). */
 	readonly clientPid?: number;
-	readonly timeoutMs?: number;
 }
 
 interface UnmountOptions {
@@ -122,7 +109,7 @@ export interface ClientMount extends AsyncDisposable {
 	unmount(options?: UnmountOptions): Promise<void>;
 }
 
-const DEFAULT_TIMEOUT_MS = 10_000;
+const MOUNT_TIMEOUT_MS = 10_000;
 const DEFAULT_EXIT_TIMEOUT_MS = 3000;
 /**
  * The kernel never caches names (ADR-0017), so each call by name fetches new attributes. They are cached only to save
@@ -168,7 +155,7 @@ const mountFailed = (o: ClientMountOptions, reason: string): HekafsError =>
  * Polls the mount table. The exit code is useless: it is always 0, and a client that a brick rejects unmounts itself.
  */
 const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Promise<Mount> => {
-	const deadline = realClock.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+	const deadline = realClock.now() + MOUNT_TIMEOUT_MS;
 	for (;;) {
 		const mount = findMount(o.directory);
 		if (isGlusterMount(mount)) return mount;
@@ -247,7 +234,7 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
 			volfile: o.volfile,
 			logFile: o.logFile,
 			args: clientArguments(o),
-			timeoutMs: o.timeoutMs ?? DEFAULT_TIMEOUT_MS,
+			timeoutMs: MOUNT_TIMEOUT_MS,
 		});
 		if (start.kind === 'failed') throw mountFailed(o, summarizeFailure(start.exitCode, start.messages));
 		return new GlusterMount(o, start.process, await waitForMount(o, start.process));
@@ -257,6 +244,24 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
 		await removeMountPoint(o.directory);
 		throw error;
 	}
+};
+
+/** A mount for one task of this process. Disposing of it unmounts it, even if a call hangs. */
+export interface TemporaryMount extends AsyncDisposable {
+	readonly directory: string;
+	readonly backing: Backing;
+}
+
+/** Mounts as `mountGeneration` does, and opens a `Backing` on the mount. */
+export const mountTemporarily = async (o: ClientMountOptions): Promise<TemporaryMount> => {
+	const mount = await mountGeneration(o);
+	const backing = openBacking({root: mount.directory, connection: mount.connection});
+	const dispose = async (): Promise<void> => {
+		if (backing.unresponsive) mount.abort();
+		await backing[Symbol.asyncDispose]();
+		await mount.unmount();
+	};
+	return {directory: mount.directory, backing, [Symbol.asyncDispose]: dispose};
 };
 
 /**

@@ -1,8 +1,6 @@
 /** Starts and stops GlusterFS daemons, diagnoses failed starts, and cleans up after a killed hekafsd. */
-import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:fs/promises';
+import {mkdir, open, readFile, rename, rm, stat, statfs} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {HekafsError} from '../system/errors.ts';
-import {hasErrorCode} from '../system/posix/errno.ts';
 import {programMissingError, run} from '../system/subprocess/command.ts';
 import {findGlusterMounts, removeMountPoint, forceUnmount} from './mount-point.ts';
 import {
@@ -13,6 +11,7 @@ import {
 	type VerifiedProcess,
 } from './process.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
+import {isNoSpace, noSpaceError, replaceFileAsync} from '../system/util/replace-file.ts';
 import {pollUntil} from '../system/util/wait.ts';
 
 /** A line of a GlusterFS log. Levels: E error, C critical, A alert, M emergency; W, N, I, D and T are less severe. */
@@ -72,6 +71,7 @@ export const summarizeFailure = (exitCode: number, messages: readonly string[]):
 
 /** Returns the remedy that points the admin to a GlusterFS log. */
 export const logRemedy = (logFile: string): string => `See the error lines (" E ") at the end of ${logFile}.`;
+
 interface DaemonFiles {
 	/** Holds pid files and volfiles. Created with mode 0700 if missing. */
 	readonly runDirectory: string;
@@ -111,32 +111,9 @@ export const getPidFile = ({runDirectory, name}: DaemonFiles): string => join(ru
 export const getVolfilePath = ({runDirectory, name}: DaemonFiles): string =>
 	join(runDirectory, `${name}.vol`);
 
-/** Creates the HEKAFS_NO_SPACE error for the filesystem that holds `path`. */
-export const noSpaceError = (path: string, cause?: unknown): HekafsError =>
-	new HekafsError('HEKAFS_NO_SPACE', `no space left on the filesystem of ${path}`, {
-		cause,
-		remedy: 'Free some space (check with df), then try again.',
-	});
-
 /** Converts ENOSPC and EDQUOT to HEKAFS_NO_SPACE, and returns other errors unchanged. */
 export const mapNoSpace = (path: string, error: unknown): unknown =>
-	hasErrorCode(error, 'ENOSPC', 'EDQUOT') ? noSpaceError(path, error) : error;
-
-/**
- * Replaces a file atomically, with mode 0600.
- * @throws HekafsError HEKAFS_NO_SPACE, or the system error.
- */
-export const writePrivateFile = async (path: string, text: string): Promise<void> => {
-	const temporary = `${path}.tmp`;
-	try {
-		await rm(temporary, {force: true});
-		await writeFile(temporary, text, {mode: 0o600, flag: 'wx', flush: true});
-		await rename(temporary, path);
-	} catch (error) {
-		await rm(temporary, {force: true}).catch(() => undefined);
-		throw mapNoSpace(path, error);
-	}
-};
+	isNoSpace(error) ? noSpaceError(path, error) : error;
 
 /**
  * Creates the pid file and log file with mode 0600, because the daemon would use our umask, which may be 0. Rotates an
@@ -187,7 +164,7 @@ export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
 	const pidFile = getPidFile(o);
 	const volfilePath = getVolfilePath(o);
 	const logStart = await prepareFiles(pidFile, o.logFile);
-	await writePrivateFile(volfilePath, o.volfile);
+	await replaceFileAsync(volfilePath, o.volfile);
 	let result;
 	try {
 		// Debian's logrotate sends SIGHUP to every process named glusterfs, which kills one that is still starting.

@@ -8,7 +8,13 @@ import {Errno, errnoName, hasErrorCode, systemError} from '../system/posix/errno
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../system/posix/pooled.ts';
 import {entryPath} from '../system/backing/beneath.ts';
+import {orNull, succeeds, succeedsUnless} from '../system/backing/files.ts';
 import {
+	CHANGELOG_BYTES,
+	CHANGELOG_OFFSETS,
+	formatUuid,
+	GFID_BYTES,
+	GFID_XATTR,
 	walkDirectories,
 	getHandlePath,
 	type IndexedFile,
@@ -21,9 +27,6 @@ import {
 import {realClock, sleep} from '../system/util/wait.ts';
 
 const DIRTY_XATTR = cstring('trusted.afr.dirty');
-/** Three 32-bit counters: data, metadata and entries. */
-const DIRTY_BYTES = 12;
-const ENTRY_COUNTER_OFFSET = 8;
 /**
  * How often a directory's dirty count is sampled. Live clients raise and lower it; the minimum belongs to dead
  * clients.
@@ -41,10 +44,10 @@ const isGone = (result: number): boolean => result === Errno.ENODATA || result =
  * @throws Any other system error.
  */
 const readDirtyXattr = async (path: string | Buffer): Promise<Buffer | undefined> => {
-	const value = Buffer.alloc(DIRTY_BYTES);
+	const value = Buffer.alloc(CHANGELOG_BYTES);
 	const size = await lgetxattr(cstring(path), DIRTY_XATTR, value, value.length);
 	if (size < 0 && !isGone(size)) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
-	return size === DIRTY_BYTES ? value : undefined;
+	return size === CHANGELOG_BYTES ? value : undefined;
 };
 
 /**
@@ -52,7 +55,7 @@ const readDirtyXattr = async (path: string | Buffer): Promise<Buffer | undefined
  * finished its transaction after all.
  */
 const readDirtyCount = async (path: string | Buffer): Promise<number> =>
-	(await readDirtyXattr(path))?.readInt32BE(ENTRY_COUNTER_OFFSET) ?? 0;
+	(await readDirtyXattr(path))?.readInt32BE(CHANGELOG_OFFSETS.entries) ?? 0;
 
 /**
  * Lowers the dirty count. If GlusterFS updates it concurrently, one update is lost; a later check corrects the
@@ -61,7 +64,7 @@ const readDirtyCount = async (path: string | Buffer): Promise<number> =>
 const lowerDirtyCount = async (path: string | Buffer, count: number): Promise<void> => {
 	const value = await readDirtyXattr(path);
 	if (value === undefined) return;
-	value.writeInt32BE((value.readInt32BE(ENTRY_COUNTER_OFFSET) - count) | 0, ENTRY_COUNTER_OFFSET);
+	value.writeInt32BE((value.readInt32BE(CHANGELOG_OFFSETS.entries) - count) | 0, CHANGELOG_OFFSETS.entries);
 	const result = await lsetxattr(cstring(path), DIRTY_XATTR, value, value.length, 0);
 	if (result < 0 && !isGone(result)) throw systemError(errnoName(result), `setxattr of ${String(path)}`);
 };
@@ -72,13 +75,8 @@ const findDirtyDirectories = async function* (
 	indices: readonly IndexName[],
 ): AsyncGenerator<IndexedFile> {
 	for (const name of indices)
-		try {
-			for await (const file of readIndex(brick, name))
-				if (file.isDirectory && (await readDirtyCount(file.path)) !== 0) yield file;
-		} catch (error) {
-			// A new brick has no index yet.
-			if (!hasErrorCode(error, 'ENOENT')) throw error;
-		}
+		for await (const file of readIndex(brick, name, {mayBeNew: true}))
+			if (file.isDirectory && (await readDirtyCount(file.path)) !== 0) yield file;
 };
 
 const sampleStaleCount = async (path: string): Promise<number> => {
@@ -95,22 +93,17 @@ const sampleStaleCount = async (path: string): Promise<number> => {
  * some servers. An entry is on disk before the dirty flag is cleared, so it survives a crash or power failure.
  */
 const SUSPECT_INDEX = join(INDICES_DIRECTORY, 'hekafs-half');
-const GFID_ATTRIBUTE = cstring('trusted.gfid');
-const GFID_BYTES = 16;
 
 /** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
 export const readGfid = async (file: string | Buffer): Promise<string | null | undefined> => {
 	const gfid = Buffer.alloc(GFID_BYTES);
-	const size = await lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid, gfid.length);
-	if (size === GFID_BYTES) return gfid.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+	const size = await lgetxattr(cstring(file), GFID_XATTR, gfid, gfid.length);
+	if (size === GFID_BYTES) return formatUuid(gfid.toString('hex'));
 	return size === Errno.ENODATA ? null : undefined;
 };
 
 const listSuspectGfids = async (brick: string): Promise<readonly string[]> =>
-	readdir(join(brick, SUSPECT_INDEX)).catch((error: unknown) => {
-		if (hasErrorCode(error, 'ENOENT')) return [];
-		throw error;
-	});
+	(await orNull(readdir(join(brick, SUSPECT_INDEX)))) ?? [];
 
 const addSuspect = async (brick: string, gfid: string): Promise<void> => {
 	try {
@@ -233,13 +226,7 @@ export const RUNNING_MIN_AGE_MS = 10_000;
 const createHandle = async (brick: string, file: Buffer, gfid: string): Promise<boolean> => {
 	const handle = getHandlePath(brick, gfid);
 	await mkdir(dirname(handle), {recursive: true, mode: 0o700});
-	return link(file, handle).then(
-		() => true,
-		(error: unknown) => {
-			if (hasErrorCode(error, 'EEXIST', 'ENOENT')) return false;
-			throw error;
-		},
-	);
+	return succeedsUnless(['EEXIST', 'ENOENT'], link(file, handle));
 };
 
 /** Whether an entry of a brick lacks its gfid or its handle. True if the entry cannot be found. */
@@ -258,10 +245,7 @@ const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number
 	if (gfid === undefined) return false;
 	if (gfid !== null) return !found.isDirectory() && createHandle(brick, file, gfid);
 	if (found.isFile() && found.size > 0) return false;
-	return (found.isDirectory() ? rmdir(file) : unlink(file)).then(
-		() => true,
-		() => false,
-	);
+	return succeeds(found.isDirectory() ? rmdir(file) : unlink(file));
 };
 
 /**
@@ -271,16 +255,11 @@ const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number
  */
 const removeOrphanedHandles = async (brick: string, minAgeMs: number): Promise<number> => {
 	let removed = 0;
-	try {
-		for await (const {path, isDirectory} of readIndex(brick, 'xattrop')) {
-			const found = isDirectory ? undefined : await lstat(path).catch(() => undefined);
-			if (found?.isFile() !== true || found.nlink > 1 || Date.now() - found.ctimeMs < minAgeMs) continue;
-			await rm(path, {force: true});
-			removed++;
-		}
-	} catch (error) {
-		// A new brick has no index yet.
-		if (!hasErrorCode(error, 'ENOENT')) throw error;
+	for await (const {path, isDirectory} of readIndex(brick, 'xattrop', {mayBeNew: true})) {
+		const found = isDirectory ? undefined : await lstat(path).catch(() => undefined);
+		if (found?.isFile() !== true || found.nlink > 1 || Date.now() - found.ctimeMs < minAgeMs) continue;
+		await rm(path, {force: true});
+		removed++;
 	}
 	return removed;
 };

@@ -3,13 +3,13 @@
  * their entries from the index of every brick that it heals, although the pending counters in the files' attributes
  * remain (GLUSTER.md G28). So each brick is marked before the daemon starts, and later indexes its counters again.
  */
-import {randomUUID} from 'node:crypto';
-import {link, readdir, rm, writeFile} from 'node:fs/promises';
+import {readdir, rm} from 'node:fs/promises';
 import {join} from 'node:path';
+import {orNull} from '../system/backing/files.ts';
 import {hasErrorCode} from '../system/posix/errno.ts';
 import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {readBlame} from './blame.ts';
-import {INDICES_DIRECTORY, readHandles, walkDirectories} from './brick-tree.ts';
+import {createIndexWriter, INDICES_DIRECTORY, readHandles, walkDirectories} from './brick-tree.ts';
 import {readGfid} from './dirty-flags.ts';
 
 /** Version 0.4.0 saved the index itself under this name, as a JSON object. Its file counts as a mark. */
@@ -22,11 +22,8 @@ const markName = (clientName: string): string => `hekafs-saved-${clientName}`;
  * @throws The system error.
  */
 export const listOmitted = async (brick: string, clientNames: readonly string[]): Promise<string[]> => {
-	const names = await readdir(join(brick, INDICES_DIRECTORY)).catch((error: unknown): string[] => {
-		// A new brick has no index yet.
-		if (hasErrorCode(error, 'ENOENT')) return [];
-		throw error;
-	});
+	// A new brick has no index yet.
+	const names = (await orNull(readdir(join(brick, INDICES_DIRECTORY)))) ?? [];
 	return clientNames.filter(name => names.includes(markName(name)));
 };
 
@@ -45,34 +42,14 @@ export const unmarkOmitted = async (brick: string, clientNames: readonly string[
 	for (const name of clientNames) await rm(join(brick, INDICES_DIRECTORY, markName(name)), {force: true});
 };
 
-/** Well below ext4's limit of 65,000 links per file. */
-const LINKS_MAX = 10_000;
-
 /**
- * Adds every file that blames a marked server to the index. The brick may be running: a heal removes an entry whether
- * or not the brick has added it (`_index_action` in index.c).
+ * Adds every file that blames a marked server to the index. The brick may be running.
  * @throws The system error. The marks must then stay, or those servers would never be healed.
  */
 export const rebuildIndex = async (brick: string, clientNames: readonly string[]): Promise<void> => {
 	const omitted = await listOmitted(brick, clientNames);
 	if (omitted.length === 0) return;
-	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
-	let base = '';
-	let links = 0;
-	const add = async (gfid: string): Promise<void> => {
-		// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).
-		if (links++ % LINKS_MAX === 0) base = join(index, `xattrop-${randomUUID()}`);
-		for (;;)
-			try {
-				await link(base, join(index, gfid));
-				return;
-			} catch (error) {
-				if (hasErrorCode(error, 'EEXIST')) return;
-				if (!hasErrorCode(error, 'ENOENT')) throw error;
-				// Whenever the brick lists its index, it removes base files without entries (`check_delete_stale_index_file`).
-				await writeFile(base, '');
-			}
-	};
+	const add = createIndexWriter(brick);
 	// Handles, unlike names, do not change with a rename during the walk.
 	let isTooDeep = false;
 	for await (const {gfid, path} of readHandles(brick))

@@ -15,12 +15,11 @@ export interface VerifiedProcess {
 export interface StopOptions {
 	/** Grace period between SIGTERM and SIGKILL; 0 sends SIGKILL at once. */
 	readonly termMs?: number;
-	/** How long to wait after SIGKILL before giving up. */
-	readonly killMs?: number;
 }
 
 const DEFAULT_TERM_MS = 5000;
-const DEFAULT_KILL_MS = 3000;
+/** How long to wait after SIGKILL before giving up. */
+const KILL_MS = 3000;
 const POLL_MS = 10;
 const PROGRAMS = new Set(['glusterfs', 'glusterfsd']);
 
@@ -154,13 +153,13 @@ const findChangelogSockets = async (pid: number): Promise<string[]> => {
  */
 export const stopProcess = async (
 	process: VerifiedProcess,
-	{termMs = DEFAULT_TERM_MS, killMs = DEFAULT_KILL_MS}: StopOptions = {},
+	{termMs = DEFAULT_TERM_MS}: StopOptions = {},
 ): Promise<void> => {
 	const sockets = await findChangelogSockets(process.pid);
 	if (termMs > 0) sendSignal(process, 'SIGTERM');
 	if (termMs === 0 || !(await waitForExit(process, termMs))) {
 		sendSignal(process, 'SIGKILL');
-		if (!(await waitForExit(process, killMs)))
+		if (!(await waitForExit(process, KILL_MS)))
 			throw new HekafsError('HEKAFS_TIMEOUT', `process ${process.pid} (${process.pidFile}) does not exit`, {
 				remedy: `The process is blocked in the kernel, probably on a disk. See /proc/${process.pid}/wchan and the kernel log.`,
 			});

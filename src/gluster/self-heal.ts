@@ -1,11 +1,13 @@
 /** Runs GlusterFS' self-heal daemon on a config server, and counts and lists pending heals with glfsheal. */
 import {access, mkdir, rm} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
+import {succeeds} from '../system/backing/files.ts';
 import {HekafsError} from '../system/errors.ts';
 import {readFileOrEmpty} from '../system/posix/process-status.ts';
 import {programMissingError, run} from '../system/subprocess/command.ts';
 import {times} from '../system/times.ts';
 import {assumeBytePath, type BytePath, joinPath} from '../system/util/byte-path.ts';
+import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {
 	logRemedy,
 	mapNoSpace,
@@ -15,7 +17,6 @@ import {
 	startDaemon,
 	stopDaemon,
 	summarizeFailure,
-	writePrivateFile,
 } from './daemon.ts';
 import {findPathsOfGfids} from './gfid-path.ts';
 import {sendHealRequest} from './heal-request.ts';
@@ -26,7 +27,6 @@ interface ShdOptions {
 	readonly volfile: string;
 	readonly runDirectory: string;
 	readonly logFile: string;
-	readonly timeoutMs?: number;
 }
 
 const SHD_NAME = 'shd';
@@ -56,7 +56,6 @@ export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 		volfile: o.volfile,
 		logFile: o.logFile,
 		args: ['--process-name', 'glustershd', `--client-pid=${SHD_CLIENT_PID}`, '--socket-file', socketPath],
-		timeoutMs: o.timeoutMs,
 	});
 	if (start.kind === 'started') return start.process;
 	throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'the self-heal daemon did not start', {
@@ -108,11 +107,9 @@ interface HealCountOptions {
 	readonly volfile: string;
 	/** Holds the volfile while glfsheal runs. */
 	readonly tmpDirectory: string;
-	readonly timeoutMs?: number;
-	readonly signal?: AbortSignal;
 }
 
-const DEFAULT_TIMEOUT_MS = 10_000;
+const GLFSHEAL_TIMEOUT_MS = 10_000;
 /** The volume name passed to glfsheal, which only determines the name of its log file. */
 const LOG_NAME = 'hekafs';
 const GLFSHEAL_LOG = `/var/log/glusterfs/glfsheal-${LOG_NAME}.log`;
@@ -154,17 +151,10 @@ export const parseHealSummary = (text: string): HealCounts | undefined => {
 
 const findGlfsheal = async (): Promise<string> => {
 	// See daemon.ts for why this uses nohup.
-	const result = await run('nohup', ['glusterfs', '--print-libexecdir'], {timeoutMs: DEFAULT_TIMEOUT_MS});
+	const result = await run('nohup', ['glusterfs', '--print-libexecdir'], {timeoutMs: GLFSHEAL_TIMEOUT_MS});
 	for (const directory of [result.stdout.trim(), ...DIRECTORIES]) {
 		const path = join(directory, 'glfsheal');
-		if (
-			directory !== '' &&
-			(await access(path).then(
-				() => true,
-				() => false,
-			))
-		)
-			return path;
+		if (directory !== '' && (await succeeds(access(path)))) return path;
 	}
 	throw programMissingError('glfsheal');
 };
@@ -174,24 +164,18 @@ let runs = 0;
 
 /**
  * Runs glfsheal on all bricks of a server set and returns its output.
- * @param subcommand undefined lists the entries.
+ * @param subcommand By default it lists the entries.
  */
-const runGlfsheal = async (
-	o: HealCountOptions,
-	subcommand: 'info-summary' | undefined,
-	isValidOutput: (stdout: string) => boolean,
-): Promise<string> => {
+const runGlfsheal = async (o: HealCountOptions, ...subcommand: ['info-summary'] | []): Promise<string> => {
 	glfsheal ??= await findGlfsheal();
 	const volfilePath = join(o.tmpDirectory, `glfsheal-${process.pid}-${++runs}.vol`);
-	await writePrivateFile(volfilePath, o.volfile);
+	await replaceFileAsync(volfilePath, o.volfile);
 	try {
-		const subcommandArgs = subcommand === undefined ? [] : [subcommand];
-		const result = await run(glfsheal, [LOG_NAME, ...subcommandArgs, 'volfile-path', volfilePath], {
-			timeoutMs: o.timeoutMs ?? DEFAULT_TIMEOUT_MS,
-			signal: o.signal,
+		const result = await run(glfsheal, [LOG_NAME, ...subcommand, 'volfile-path', volfilePath], {
+			timeoutMs: GLFSHEAL_TIMEOUT_MS,
 			encoding: 'latin1',
 		});
-		if (result.exitCode === 0 && isValidOutput(result.stdout)) return result.stdout;
+		if (result.exitCode === 0 && /^Brick /m.test(result.stdout)) return result.stdout;
 		const output = `${result.stdout}${result.stderr}`;
 		// Without a quorum of bricks, glfsheal misleadingly complains about the volfile.
 		if (/Not able to fetch volfile|Not able to initialize volume|not connected/i.test(output))
@@ -213,10 +197,8 @@ const runGlfsheal = async (
  * @throws HekafsError HEKAFS_PEER_UNREACHABLE without a quorum of bricks; HEKAFS_PROGRAM_MISSING,
  *   HEKAFS_PROGRAM_FAILED or HEKAFS_TIMEOUT.
  */
-export const countHeals = async (o: HealCountOptions): Promise<HealCounts> => {
-	const text = await runGlfsheal(o, 'info-summary', stdout => parseHealSummary(stdout) !== undefined);
-	return parseHealSummary(text)!;
-};
+export const countHeals = async (o: HealCountOptions): Promise<HealCounts> =>
+	parseHealSummary(await runGlfsheal(o, 'info-summary'))!;
 
 /** A pending entry as glfsheal prints it. */
 export interface PendingEntry {
@@ -255,7 +237,7 @@ export const listHeals = async (
 	brick: string | undefined,
 ): Promise<readonly BytePath[]> => {
 	const paths = new Set<BytePath>();
-	const entries = parseHealList(await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)));
+	const entries = parseHealList(await runGlfsheal(o));
 	const gfids = entries.flatMap(({gfid}) => gfid ?? []);
 	const starts = brick === undefined ? undefined : await findPathsOfGfids(brick, gfids);
 	for (const {gfid, path} of entries) {

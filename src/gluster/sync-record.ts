@@ -5,7 +5,7 @@ import {decodeJson, encodeJson} from '../membership/decode.ts';
 import {type SetId} from '../membership/ids.ts';
 import {NO_SYNC_RECORD, type SyncRecord, syncRecordSchema} from '../membership/replica-status.ts';
 import {setIdSchema} from '../membership/schema.ts';
-import {hasErrorCode} from '../system/posix/errno.ts';
+import {orNull} from '../system/backing/files.ts';
 import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {INDICES_DIRECTORY} from './brick-tree.ts';
 
@@ -19,10 +19,8 @@ const fileSchema = syncRecordSchema.extend({setId: setIdSchema});
  * @throws The system error.
  */
 export const readSyncRecord = async (brick: string, setId: SetId): Promise<SyncRecord> => {
-	const bytes = await readFile(join(brick, RECORD_PATH)).catch((error: unknown) => {
-		if (!hasErrorCode(error, 'ENOENT')) throw error;
-	});
-	const decoded = bytes === undefined ? undefined : decodeJson(bytes, fileSchema, MAX_BYTES);
+	const bytes = await orNull(readFile(join(brick, RECORD_PATH)));
+	const decoded = bytes && decodeJson(bytes, fileSchema, MAX_BYTES);
 	if (decoded?.ok !== true || decoded.value.setId !== setId) return NO_SYNC_RECORD;
 	return {term: decoded.value.term, servers: decoded.value.servers};
 };

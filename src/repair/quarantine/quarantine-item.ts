@@ -2,7 +2,7 @@
 import * as z from 'zod';
 import {decodeJson} from '../../membership/decode.ts';
 
-const MAX_BYTES = 64 * 1024;
+export const ITEM_MAX_BYTES = 64 * 1024;
 /** `20261127T120000Z-3f2a`: sorts by time and needs no quoting. */
 const ID = /^\d{8}T\d{6}Z-[0-9a-f]{4}$/;
 
@@ -39,11 +39,9 @@ export type QuarantineItem = z.infer<typeof itemSchema>;
 
 /** Parses an item's JSON. Returns undefined if it is malformed. */
 export const parseItem = (bytes: Uint8Array): QuarantineItem | undefined => {
-	const decoded = decodeJson(bytes, itemSchema, MAX_BYTES);
+	const decoded = decodeJson(bytes, itemSchema, ITEM_MAX_BYTES);
 	return decoded.ok ? decoded.value : undefined;
 };
-
-export const ITEM_MAX_BYTES = MAX_BYTES;
 
 /** Whether a string is a well-formed item ID, and therefore safe as a file name. */
 export const isItemId = (text: string): boolean => ID.test(text);

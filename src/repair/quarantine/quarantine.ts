@@ -9,12 +9,12 @@ import path from 'node:path';
 import * as z from 'zod';
 import {type Backing} from '../../system/backing/backing.ts';
 import {orNull} from '../../system/backing/files.ts';
-import {writeArchive} from '../../store/backup/archive.ts';
+import {type ArchivedPath, writeArchive} from '../../store/backup/archive.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {syncDirectory} from '../../gluster/brick-directory.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {INTERNAL_METADATA} from '../../heal/metadata.ts';
 import {encodeJson, decodeJson} from '../../membership/decode.ts';
-import type {BytePath} from '../../system/util/byte-path.ts';
 import {
 	isItemId,
 	ITEM_MAX_BYTES,
@@ -28,11 +28,6 @@ import {
 const ARCHIVE_SUFFIX = '.tar.gz';
 const ITEM_SUFFIX = '.json';
 
-const syncDirectory = async (directory: string): Promise<void> => {
-	await using handle = await open(directory, 'r');
-	await handle.sync();
-};
-
 /** Stages losing versions on this server's own disk. */
 export class QuarantineStaging {
 	readonly directory: string;
@@ -42,30 +37,25 @@ export class QuarantineStaging {
 	}
 
 	/**
-	 * Archives files below `root` with their owners, modes, times and xattrs, and syncs the archive to disk.
-	 * @param paths Every member of the archive.
-	 * @returns The new item's ID.
+	 * Archives a file or directory with owners, modes, times and xattrs, and syncs the archive to disk.
 	 * @throws HekafsError HEKAFS_NO_SPACE; HEKAFS_PROGRAM_MISSING; HEKAFS_PROGRAM_FAILED if the archive is incomplete.
 	 */
 	async stage(
-		root: string,
-		paths: readonly BytePath[],
+		source: ArchivedPath,
 		details: Omit<QuarantineItem, 'format' | 'id' | 'time' | 'bytes'>,
 		signal: AbortSignal,
-	): Promise<string> {
+	): Promise<void> {
 		await mkdir(this.directory, {recursive: true, mode: 0o700});
 		const now = new Date();
 		const id = itemId(now, randomBytes(2).toString('hex'));
 		const archive = this.getArchivePath(id);
-		const handle = await open(archive, 'wx', 0o600);
+		await using handle = await open(archive, 'wx', 0o600);
 		try {
-			await writeArchive({root, paths, compression: 'gzip', fd: handle.fd, signal});
+			await writeArchive({...source, compression: 'gzip', fd: handle.fd, signal});
 			await handle.sync();
 		} catch (error) {
 			await rm(archive, {force: true});
 			throw error;
-		} finally {
-			await handle.close();
 		}
 		const item: QuarantineItem = {
 			...details,
@@ -77,7 +67,6 @@ export class QuarantineStaging {
 		const file = path.join(this.directory, `${id}${ITEM_SUFFIX}`);
 		await writeFile(file, encodeJson(item), {flag: 'wx', mode: 0o600, flush: true});
 		await syncDirectory(this.directory);
-		return id;
 	}
 
 	/** Returns the path of a staged item's archive. */

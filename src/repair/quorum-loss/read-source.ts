@@ -26,7 +26,7 @@ interface SourceListeners {
 }
 
 /** `isBlaming` says whether AFR has recorded writes to the file that another server lacks. */
-type SourceEntry = TreeEntry & {readonly isBlaming?: boolean};
+type SurvivingEntry = TreeEntry & {readonly isBlaming?: boolean};
 
 const USER_XATTR = /^(?:user|security)\./;
 const BLAME_XATTR = /^trusted\.afr\.(?!dirty$)/;
@@ -50,7 +50,7 @@ const readReplica = (
 	path: BytePath,
 	entry: BrickEntry,
 	{onDefect}: SourceListeners,
-): Partial<SourceEntry> => {
+): Partial<SurvivingEntry> => {
 	const isFile = getFileType(entry.attributes) === S_IFREG;
 	const statx = readClientAttributes(entry);
 	if (statx === undefined && isFile)
@@ -71,7 +71,7 @@ function* readDirectory(
 	root: string,
 	part: TreePart | 'backup',
 	listeners: SourceListeners,
-): Generator<SourceEntry> {
+): Generator<SurvivingEntry> {
 	const reportUnreadable = (path: BytePath, code: string): void => {
 		if (!DAMAGE.includes(code))
 			throw new HekafsError('HEKAFS_REFUSED', `cannot read ${quotePath(path)} in ${root}: ${code}`);
@@ -79,7 +79,7 @@ function* readDirectory(
 	};
 	const onError = (errno: Errno, path: BytePath): void =>
 		isGone(errno) ? listeners.onChanged(path) : reportUnreadable(path, errnoName(errno));
-	const read = (path: BytePath, entry: BrickEntry): SourceEntry | undefined => {
+	const read = (path: BytePath, entry: BrickEntry): SurvivingEntry | undefined => {
 		try {
 			// An entry cannot be skipped once it was yielded, so its content is read twice.
 			for (const _ of readContent(entry));
@@ -112,9 +112,9 @@ async function* readSource(
 	directory: string,
 	part: TreePart | 'backup',
 	listeners: SourceListeners,
-): AsyncGenerator<SourceEntry> {
+): AsyncGenerator<SurvivingEntry> {
 	const {onDefect} = listeners;
-	const readTree = (): Iterable<SourceEntry> | AsyncIterable<SourceEntry> =>
+	const readTree = (): Iterable<SurvivingEntry> | AsyncIterable<SurvivingEntry> =>
 		part === 'mirror' ? readMirror(directory, onDefect) : readDirectory(directory, part, listeners);
 	let hasRoot = false;
 	for await (const entry of readTree()) {

@@ -2,9 +2,7 @@
  * Reads a brick or the mirror directly from its disk, and marks a brick as a heal source. Every call blocks, so only
  * brick-process.ts may use this. No symbolic link is followed. Failures are thrown as system errors.
  */
-import {randomUUID} from 'node:crypto';
-import {linkSync, lstatSync, writeFileSync} from 'node:fs';
-import {join} from 'node:path';
+import {lstatSync} from 'node:fs';
 import {crc32} from 'node:zlib';
 import {
 	type BrickEntry,
@@ -27,9 +25,9 @@ import {
 import {
 	CHANGELOG_BYTES,
 	CHANGELOG_OFFSETS,
+	createIndexWriter,
 	formatUuid,
 	getHandlePath,
-	INDICES_DIRECTORY,
 } from '../../gluster/brick-tree.ts';
 import {getXattrBytes, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
 import type {ListedEntry, MirroredEntry} from '../../store/mirror/listings.ts';
@@ -45,7 +43,7 @@ import {
 import {formatIno, orThrow} from '../../system/backing/files.ts';
 import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {descend, procFdPath} from '../../system/posix/blocking.ts';
-import {hasErrorCode, isErrno} from '../../system/posix/errno.ts';
+import {isErrno} from '../../system/posix/errno.ts';
 import {O, openat} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {S_IFDIR, STATX, getFileType} from '../../system/posix/statx.ts';
@@ -256,13 +254,11 @@ export const inspectPaths = (
  * Sets pending counters as if the losers had missed a change, and adds the files to the heal index, which only AFR's
  * own transactions would do. The self-heal daemon then copies this brick's replicas.
  */
-export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
-	const index = join(brick, INDICES_DIRECTORY, 'xattrop');
-	// Index entries are links to a base file. GlusterFS removes it after the last one.
-	const base = join(index, `xattrop-${randomUUID()}`);
-	const blame = (entry: BrickEntry, {stamp, losers}: (typeof files)[number]): void => {
+export const blameLosers = async (brick: string, {files}: TaskOf<'blame'>): Promise<void> => {
+	/** @returns The gfid, unless the replica has changed. */
+	const blame = (entry: BrickEntry, {stamp, losers}: (typeof files)[number]): string | undefined => {
 		const gfid = readEntryGfid(entry);
-		if (gfid === null || readStamp(entry) !== stamp) return;
+		if (gfid === null || readStamp(entry) !== stamp) return undefined;
 		for (const {client, part} of losers) {
 			const name = cstring(`trusted.afr.${client}`);
 			const value = Buffer.alloc(CHANGELOG_BYTES);
@@ -270,12 +266,11 @@ export const blameLosers = (brick: string, {files}: TaskOf<'blame'>): void => {
 			value.writeUInt32BE(Math.max(1, value.readUInt32BE(CHANGELOG_OFFSETS[part])), CHANGELOG_OFFSETS[part]);
 			orThrow(setxattr(procFdPath(entry.fd), name, value), 'setxattr');
 		}
-		writeFileSync(base, '');
-		try {
-			linkSync(base, join(index, formatUuid(gfid)));
-		} catch (error) {
-			if (!hasErrorCode(error, 'EEXIST')) throw error;
-		}
+		return formatUuid(gfid);
 	};
-	for (const file of files) withPath(brick, file.path, entry => entry && blame(entry, file));
+	const addToIndex = createIndexWriter(brick);
+	for (const file of files) {
+		const gfid = withPath(brick, file.path, entry => entry && blame(entry, file));
+		if (gfid !== undefined) await addToIndex(gfid);
+	}
 };

@@ -1,5 +1,6 @@
 /** Narrows the bricks' digests down to the paths whose replicas differ, and excludes changes in progress. Pure. */
 import {crc32} from 'node:zlib';
+import {S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
 import {type BytePath, listAncestors, pathToBytes, splitNames} from '../../system/util/byte-path.ts';
 import type {InspectedReplica, Inspection} from './protocol.ts';
 
@@ -43,9 +44,6 @@ export const findCandidates = (listings: ReadonlyArray<ReadonlyMap<BytePath, num
  * refers to different files. `data`: the contents of one regular file. `metadata`: its owner, mode or xattrs.
  */
 export type Aspect = 'gfid' | 'data' | 'metadata';
-
-const S_IFMT = 0o170000;
-const S_IFREG = 0o100000;
 
 /**
  * Returns a key that is equal for replicas that agree in one aspect.

@@ -1,5 +1,5 @@
 /** The result of the last scrub, as this node knows it. It is persisted, so that a restart forgets no difference. */
-import {readFile, rename, writeFile} from 'node:fs/promises';
+import {readFile} from 'node:fs/promises';
 import path from 'node:path';
 import pLimit from 'p-limit';
 import {type ControllerState} from '../../heal/controller-state.ts';
@@ -9,6 +9,7 @@ import {reasonFor} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {formatSchema} from '../../membership/schema.ts';
 import {hasServer} from '../../membership/server-set.ts';
+import {replaceFileAsync} from '../../system/util/replace-file.ts';
 import {makeServerNamer} from '../split-brain/split-brain.ts';
 import {type ScrubRecord, scrubRecordSchema} from './protocol.ts';
 
@@ -78,10 +79,9 @@ export class ScrubState {
 		this.receivedAtMs = this.#node.ports.now();
 		this.#updateReason();
 		if (this.#writeLock.pendingCount === 0)
-			this.#writeLock(async () => {
-				await writeFile(`${this.#file}.new`, encodeJson({format: 1, ...this.#record}), {mode: 0o600});
-				await rename(`${this.#file}.new`, this.#file);
-			}).catch(() => undefined);
+			this.#writeLock(async () =>
+				replaceFileAsync(this.#file, encodeJson({format: 1, ...this.#record})),
+			).catch(() => undefined);
 	}
 
 	/** Takes over a newer result from the config servers' status reports, in case this node has missed its delivery. */

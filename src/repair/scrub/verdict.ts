@@ -1,5 +1,6 @@
 /** Chooses the winning version among replicas that differ although no server is blamed (ADR-0088). Pure. */
 import {type NodeUuid} from '../../membership/ids.ts';
+import {groupBy} from '../../system/util/group-by.ts';
 import {type Aspect, getVersionKey} from './compare.ts';
 import {type Inspection} from './protocol.ts';
 
@@ -37,15 +38,6 @@ export interface Evidence {
 
 /** The servers that have the same version. */
 type VersionGroup = readonly ServerInspection[];
-
-const groupByVersion = (aspect: Aspect, replicas: readonly ServerInspection[]): readonly VersionGroup[] => {
-	const groups = new Map<string, VersionGroup>();
-	for (const replica of replicas) {
-		const key = getVersionKey(aspect, replica.entry);
-		if (key !== undefined) groups.set(key, [...(groups.get(key) ?? []), replica]);
-	}
-	return [...groups.values()];
-};
 
 const findOnly = <T>(items: readonly T[], matches: (item: T) => boolean): T | undefined => {
 	const found = items.filter(matches);
@@ -103,7 +95,9 @@ export const decide = (
 	replicas: readonly ServerInspection[],
 	{archived, keep}: Evidence,
 ): ScrubVerdict | undefined => {
-	const groups = groupByVersion(aspect, replicas);
+	const byVersion = groupBy(replicas, ({entry}) => getVersionKey(aspect, entry));
+	byVersion.delete(undefined);
+	const groups = [...byVersion.values()];
 	const changedMs = Math.max(...replicas.map(({entry}) => entry?.changedMs ?? 0));
 	const isArchiveCurrent = archived !== undefined && archived.timeMs >= changedMs;
 	const choices: ReadonlyArray<readonly [VersionGroup | undefined, string]> = [

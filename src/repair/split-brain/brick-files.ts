@@ -24,6 +24,7 @@ import * as pooled from '../../system/posix/pooled.ts';
 import {type StatxSummary} from '../../system/posix/statx.ts';
 import {XATTR_SIZE_MAX} from '../../system/posix/xattr.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
+import {CHANGELOG_BYTES} from '../../gluster/brick-tree.ts';
 import {getXattrBytes} from '../../gluster/xattr-budget.ts';
 
 /** One server's replica of a file. Two replicas are the same version if `content` and `attributes` are equal. */
@@ -46,8 +47,6 @@ interface ReplicaTarget {
 }
 
 const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
-/** Three 32-bit counters: data, metadata and entries. */
-const CHANGELOG_BYTES = 12;
 const HASH_CHUNK_BYTES = 1 << 20;
 /** The xattrs that users can set; the other namespaces belong to GlusterFS and the kernel. */
 const USER_XATTRS = /^(user|security)\./;

@@ -15,7 +15,7 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
-import {sleep} from '../../system/util/wait.ts';
+import {pollUntil} from '../../system/util/wait.ts';
 import {type Activity} from '../activity.ts';
 import {type HealIndexMonitor} from '../brick-health/heal-index-monitor.ts';
 import {Quarantine, QuarantineStaging} from '../quarantine/quarantine.ts';
@@ -83,9 +83,8 @@ const STAGGER_MS = 4000;
 const HEAL_PAUSE_MS = 4000;
 /** Pause while a conflict awaits the admin's choice. */
 const ADMIN_PAUSE_MS = 30_000;
-/** How long the admin's choice waits for the lock, which other servers hold during their checks. */
-const CHOICE_LIMIT_MS = 30_000;
-const CHOICE_POLL_MS = 1000;
+/** How long the admin's choice or a scrub waits for the lock, which other servers hold during their checks. */
+const LOCK_WAIT = {intervalMs: 1000, timeoutMs: 30_000};
 
 export interface RepairScheduleOptions extends Pick<RepairOptions, 'measureClockSkew'> {
 	readonly node: ControllerState;
@@ -179,20 +178,11 @@ export class RepairSchedule {
 	 * @throws HekafsError HEKAFS_BUSY if the choice could not be applied within 30 s.
 	 */
 	async repairNow(preferred: NodeUuid | undefined): Promise<readonly ConflictPlan[]> {
-		const {ports} = this.#options.node;
-		const deadline = ports.now() + CHOICE_LIMIT_MS;
-		for (;;) {
+		const attempt = async (): Promise<readonly ConflictPlan[] | undefined> => {
 			const set = this.#getRepairableSet();
-			const findings = set === undefined ? undefined : await this.#run(set, preferred);
-			if (findings !== undefined || preferred === undefined) return findings ?? [];
-			if (ports.now() >= deadline)
-				throw new HekafsError(
-					'HEKAFS_BUSY',
-					'cannot apply the choice: another config server is repairing, or the server set is being changed',
-					{remedy: 'Try again in a few seconds.'},
-				);
-			await sleep(ports, CHOICE_POLL_MS);
-		}
+			return set && this.#run(set, preferred);
+		};
+		return preferred === undefined ? ((await attempt()) ?? []) : this.#retryWhileLocked(attempt);
 	}
 
 	/**
@@ -200,25 +190,21 @@ export class RepairSchedule {
 	 * @throws HekafsError HEKAFS_BUSY if another node holds the lock for 30 s; the errors of `RepairPort.open` and `use`.
 	 */
 	async withLockedBricks<T>(set: ServerSet, use: (bricks: SingleBricks) => Promise<T>): Promise<T> {
-		const {node, port} = this.#options;
-		const deadline = node.ports.now() + CHOICE_LIMIT_MS;
-		for (;;) {
-			const outcome = await this.#withLock(async () => {
-				// Unmounting releases a partial lock, which would block the other node.
-				await using bricks = await port.open(set);
-				return (await bricks.lock()) ? {value: await use(bricks)} : undefined;
-			});
-			if (outcome !== undefined) return outcome.value;
-			if (node.ports.now() >= deadline)
-				throw new HekafsError(
-					'HEKAFS_BUSY',
-					'another node is repairing replicas or changing the server set',
-					{
-						remedy: 'Try again in a few seconds.',
-					},
-				);
-			await sleep(node.ports, CHOICE_POLL_MS);
-		}
+		const attempt = async (): Promise<{readonly value: T} | undefined> => {
+			// Unmounting releases a partial lock, which would block the other node.
+			await using bricks = await this.#options.port.open(set);
+			return (await bricks.lock()) ? {value: await use(bricks)} : undefined;
+		};
+		return (await this.#retryWhileLocked(async () => this.#withLock(attempt))).value;
+	}
+
+	/** Repeats an attempt that returns undefined while another node holds the lock. */
+	async #retryWhileLocked<T extends object>(attempt: () => Promise<T | undefined>): Promise<T> {
+		const result = await pollUntil(attempt, {...LOCK_WAIT, clock: this.#options.node.ports});
+		if (result !== undefined) return result;
+		throw new HekafsError('HEKAFS_BUSY', 'another node is repairing replicas or changing the server set', {
+			remedy: 'Try again in a few seconds.',
+		});
 	}
 
 	#getRepairableSet(): ServerSet | undefined {
@@ -368,9 +354,7 @@ export const makeRepairSchedule = (
 		logDirectory: config.log,
 		staging,
 		getBrickDirectory: () => node.state?.brick?.directory,
-		addressOf: gluster.reachedAddressOf,
-		reachable: gluster.reachable,
-		tls: gluster.tls,
+		gluster,
 	});
 	return new RepairSchedule({
 		mountpoint: config.mountpoint,

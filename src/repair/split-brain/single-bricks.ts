@@ -1,12 +1,13 @@
 /** Mounts each brick of a server set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
-import {type Backing, listEntries, openBacking, runInBacking} from '../../system/backing/backing.ts';
+import {runInBacking} from '../../system/backing/backing.ts';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
-import {type ClientMount, mountGeneration} from '../../gluster/client-mount.ts';
+import {mountTemporarily, type TemporaryMount} from '../../gluster/client-mount.ts';
+import {CHANGELOG_OFFSETS} from '../../gluster/brick-tree.ts';
 import {listHeals} from '../../gluster/self-heal.ts';
 import {clientName, countingVolfile, singleBrickVolfile} from '../../gluster/volfile.ts';
-import {type TlsFiles} from '../../membership/keys/key-store.ts';
 import {bindJournalFiles} from '../../store/journal/journal.ts';
+import {type GlusterPorts} from '../../heal/gluster-ports.ts';
 import {type GenerationMount} from '../../heal/ports.ts';
 import {INTERNAL_METADATA} from '../../heal/metadata.ts';
 import {readJournals} from '../../store/journal/follower.ts';
@@ -17,12 +18,14 @@ import {ReplicaVersions, type ReplicaMatchMode} from '../../store/journal/versio
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Server, type ServerSet} from '../../membership/server-set.ts';
 import {
-	assumeBytePath,
 	type BytePath,
+	getBaseName,
+	getParentPath,
 	joinPath,
 	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
+import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
 import {abortAfter, retry} from '../../system/util/wait.ts';
 import {
 	listInodes,
@@ -39,87 +42,33 @@ import {
 	type SingleBricks,
 	type ReplicaHistories,
 } from './split-brain-repair.ts';
-import {
-	type ChangelogStep,
-	isDirectory,
-	makeServerNamer,
-	parseBlame,
-	CHANGELOG_OFFSETS,
-	type Replica,
-} from './split-brain.ts';
+import {type ChangelogStep, isDirectory, makeServerNamer, parseBlame, type Replica} from './split-brain.ts';
 
 const CALL_TIMEOUT_MS = 10_000;
 /** For reading a large file, or removing a directory with all its content. */
 const LONG_TIMEOUT_MS = 60_000;
-const CONNECT_LIMIT_MS = 5000;
-const POLL_MS = 50;
+const CONNECT_SCHEDULE = {intervalMs: 50, timeoutMs: 5000};
+const FILE_TYPES: Partial<Record<number, 'file' | 'directory' | 'symlink'>> = {
+	[S_IFREG]: 'file',
+	[S_IFDIR]: 'directory',
+	[S_IFLNK]: 'symlink',
+};
 
-interface SingleBricksOptions {
-	readonly set: ServerSet;
-	/** The reachable servers. */
-	readonly servers: readonly Server[];
-	readonly volfileOf: (server: Server) => string;
-	readonly runDirectory: string;
-	readonly logFile: string;
-	readonly staging: QuarantineStaging;
-}
-
-interface Brick {
+interface Brick extends TemporaryMount {
 	readonly server: Server;
-	readonly mount: ClientMount;
-	readonly backing: Backing;
 }
 
 const getChangelogXattr = (server: NodeUuid): string => `trusted.afr.${clientName(server)}`;
 
-/** Waits for a newly started client to connect to its brick. */
-const waitUntilConnected = async (backing: Backing): Promise<void> => {
-	await retry(
-		async () => backing.call('stat', [''], {timeoutMs: CALL_TIMEOUT_MS}),
-		error => getErrorCode(error) === 'HEKAFS_MOUNT_LOST',
-		{intervalMs: POLL_MS, timeoutMs: CONNECT_LIMIT_MS},
-	);
-};
-
-const openBrick = async (o: SingleBricksOptions, server: Server): Promise<Brick> => {
-	const mount = await mountGeneration({
-		volfile: o.volfileOf(server),
-		directory: path.join(o.runDirectory, 'single', server.uuid),
-		runDirectory: o.runDirectory,
-		name: `single-${server.uuid}`,
-		logFile: o.logFile,
-		// A lookup can return the times of a replaced file (GLUSTER.md G40). tar would take them for a concurrent change.
-		cacheTimeoutS: 0,
-	});
-	return {server, mount, backing: openBacking({root: mount.directory, connection: mount.connection})};
-};
-
-const closeBrick = async ({mount, backing}: Brick): Promise<void> => {
-	if (backing.unresponsive) mount.abort();
-	await backing[Symbol.asyncDispose]();
-	await mount.unmount();
-};
-
-const getFileType = ({mode}: Replica): 'file' | 'directory' | 'symlink' | 'other' => {
-	switch (mode & 0o170000) {
-		case 0o100000:
-			return 'file';
-		case 0o040000:
-			return 'directory';
-		case 0o120000:
-			return 'symlink';
-		default:
-			return 'other';
-	}
-};
-
 class MountedBricks implements SingleBricks {
-	readonly #options: SingleBricksOptions;
+	readonly #set: ServerSet;
+	readonly #staging: QuarantineStaging;
 	readonly #bricks: readonly Brick[];
 	readonly #states = new Map<Replica, ReplicaState>();
 
-	constructor(options: SingleBricksOptions, bricks: readonly Brick[]) {
-		this.#options = options;
+	constructor(set: ServerSet, staging: QuarantineStaging, bricks: readonly Brick[]) {
+		this.#set = set;
+		this.#staging = staging;
 		this.#bricks = bricks;
 	}
 
@@ -141,7 +90,7 @@ class MountedBricks implements SingleBricks {
 	}
 
 	async readReplicas(file: BytePath, only = this.servers): Promise<readonly Replica[]> {
-		const {servers} = this.#options.set;
+		const {servers} = this.#set;
 		const names = servers.map(({uuid}) => getChangelogXattr(uuid));
 		const found: Replica[] = [];
 		for (const {server, backing} of this.#bricks.filter(brick => only.includes(brick.server.uuid))) {
@@ -202,18 +151,14 @@ class MountedBricks implements SingleBricks {
 	}
 
 	async quarantine({path: file, resolution, replica, version, winnerVersion}: LosingReplica): Promise<void> {
-		const {set, staging} = this.#options;
 		const {kind, winner, why} = resolution;
-		const brick = this.#getBrick(replica.server);
 		const isRecursive = isDirectory(replica) && kind !== 'metadata';
-		const members = isRecursive ? await this.#listTree(brick, file) : [file];
 		const formatVersion = (vector: VersionVector | undefined) =>
 			vector === undefined ? null : formatVector(vector);
-		const server = (uuid: NodeUuid) => ({uuid, address: makeServerNamer(set)(uuid)});
+		const server = (uuid: NodeUuid) => ({uuid, address: makeServerNamer(this.#set)(uuid)});
 		const state = this.#states.get(replica)!;
-		await staging.stage(
-			brick.mount.directory,
-			members,
+		await this.#staging.stage(
+			{root: this.#getBrick(replica.server).directory, path: file, isRecursive},
 			{
 				path: escapePath(pathToBytes(file)),
 				pathBytes: pathToBytes(file).toString('base64'),
@@ -222,7 +167,7 @@ class MountedBricks implements SingleBricks {
 				kept: server(winner.server),
 				why,
 				versions: {lost: formatVersion(version), kept: formatVersion(winnerVersion)},
-				type: getFileType(replica),
+				type: FILE_TYPES[replica.mode & S_IFMT] ?? 'other',
 				mode: replica.mode & 0o7777,
 				uid: state.uid,
 				gid: state.gid,
@@ -258,7 +203,7 @@ class MountedBricks implements SingleBricks {
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
-		await Promise.all(this.#bricks.map(closeBrick));
+		await Promise.all(this.#bricks.map(async brick => brick[Symbol.asyncDispose]()));
 	}
 
 	#getBrick(server: NodeUuid): Brick {
@@ -266,42 +211,7 @@ class MountedBricks implements SingleBricks {
 		if (brick === undefined) throw new Error(`BUG: no brick of ${server} is mounted`);
 		return brick;
 	}
-
-	/** Lists a directory and everything below it, parents first. */
-	async #listTree(brick: Brick, directory: BytePath): Promise<readonly BytePath[]> {
-		const members = [directory];
-		const directories = [directory];
-		for (let at = directories.pop(); at !== undefined; at = directories.pop()) {
-			const entries = await listEntries(brick.backing, pathToBytes(at), {timeoutMs: LONG_TIMEOUT_MS});
-			for (const {name, isDirectory: isSubdirectory} of entries ?? []) {
-				const member = assumeBytePath(`${at}/${toBytePath(name)}`);
-				members.push(member);
-				if (isSubdirectory) directories.push(member);
-			}
-		}
-		return members;
-	}
 }
-
-/**
- * Mounts each brick on its own. If one fails, the others are unmounted again.
- * @throws HekafsError HEKAFS_MOUNT_FAILED, HEKAFS_MOUNT_LOST or HEKAFS_PEER_UNREACHABLE.
- */
-const openSingleBricks = async (options: SingleBricksOptions): Promise<SingleBricks> => {
-	const opened = await Promise.allSettled(options.servers.map(async server => openBrick(options, server)));
-	const bricks = opened.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
-	const mounted = new MountedBricks(options, bricks);
-	try {
-		for (const result of opened) if (result.status === 'rejected') throw result.reason;
-		for (const {backing} of bricks) await waitUntilConnected(backing);
-		if (bricks.length === 0)
-			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no config server is reachable');
-		return mounted;
-	} catch (error) {
-		await mounted[Symbol.asyncDispose]();
-		throw error;
-	}
-};
 
 export interface GlusterRepairOptions {
 	readonly runDirectory: string;
@@ -309,11 +219,7 @@ export interface GlusterRepairOptions {
 	readonly staging: QuarantineStaging;
 	/** Returns this node's brick directory, if it has one. */
 	readonly getBrickDirectory: () => string | undefined;
-	/** Returns the address at which this node reaches a server. */
-	readonly addressOf: (server: Server) => string;
-	/** Returns the servers whose bricks currently accept connections. */
-	readonly reachable: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
-	readonly tls: TlsFiles;
+	readonly gluster: Pick<GlusterPorts, 'reachable' | 'reachedAddressOf' | 'tls'>;
 }
 
 /** Implements `RepairPort` with glfsheal and one mount per brick. */
@@ -325,10 +231,10 @@ export class GlusterRepair implements RepairPort {
 	}
 
 	async listUnhealed(set: ServerSet): Promise<readonly BytePath[]> {
-		const {addressOf, runDirectory, tls} = this.#options;
-		const only: ReadonlySet<NodeUuid> = await this.#options.reachable(set);
+		const {gluster, runDirectory} = this.#options;
+		const only = await gluster.reachable(set);
 		if (only.size < 2) return [];
-		const volfile = countingVolfile({set, addressOf, only, tls});
+		const volfile = countingVolfile({set, addressOf: gluster.reachedAddressOf, only, tls: gluster.tls});
 		return listHeals({volfile, tmpDirectory: runDirectory}, this.#options.getBrickDirectory());
 	}
 
@@ -337,9 +243,8 @@ export class GlusterRepair implements RepairPort {
 		const backing = mount.backingFor('repair');
 		const split: BytePath[] = [];
 		for (const file of paths.filter(each => each !== '')) {
-			const {dir, base} = path.parse(file);
 			const found = await backing
-				.call('lookUp', [pathToBytes(assumeBytePath(dir)), [pathToBytes(assumeBytePath(base))]], {
+				.call('lookUp', [pathToBytes(getParentPath(file)), [pathToBytes(getBaseName(file))]], {
 					timeoutMs: CALL_TIMEOUT_MS,
 				})
 				.catch((error: unknown) => {
@@ -352,16 +257,45 @@ export class GlusterRepair implements RepairPort {
 		return split;
 	}
 
+	/**
+	 * If one brick fails, the others are unmounted again.
+	 * @throws HekafsError HEKAFS_MOUNT_FAILED, HEKAFS_MOUNT_LOST or HEKAFS_PEER_UNREACHABLE.
+	 */
 	async open(set: ServerSet): Promise<SingleBricks> {
-		const {addressOf, runDirectory, logDirectory, staging, tls} = this.#options;
-		const reachable = await this.#options.reachable(set);
-		return openSingleBricks({
-			set,
-			servers: set.servers.filter(({uuid}) => reachable.has(uuid)),
-			volfileOf: server => singleBrickVolfile({set, addressOf, tls}, server),
-			runDirectory,
-			logFile: path.join(logDirectory, 'repair.log'),
-			staging,
+		const {gluster, runDirectory, logDirectory, staging} = this.#options;
+		const reachable = await gluster.reachable(set);
+		if (reachable.size === 0)
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no config server is reachable');
+		const mountBrick = async (server: Server): Promise<Brick> => ({
+			server,
+			...(await mountTemporarily({
+				volfile: singleBrickVolfile({set, addressOf: gluster.reachedAddressOf, tls: gluster.tls}, server),
+				directory: path.join(runDirectory, 'single', server.uuid),
+				runDirectory,
+				name: `single-${server.uuid}`,
+				logFile: path.join(logDirectory, 'repair.log'),
+				// A lookup can return the times of a replaced file (GLUSTER.md G40). tar would take them for a concurrent change.
+				cacheTimeoutS: 0,
+			})),
 		});
+		const opened = await Promise.allSettled(
+			set.servers.filter(({uuid}) => reachable.has(uuid)).map(mountBrick),
+		);
+		const bricks = opened.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []));
+		const mounted = new MountedBricks(set, staging, bricks);
+		try {
+			for (const result of opened) if (result.status === 'rejected') throw result.reason;
+			// A new client has yet to connect to its brick.
+			for (const {backing} of bricks)
+				await retry(
+					async () => backing.call('stat', [''], {timeoutMs: CALL_TIMEOUT_MS}),
+					error => getErrorCode(error) === 'HEKAFS_MOUNT_LOST',
+					CONNECT_SCHEDULE,
+				);
+			return mounted;
+		} catch (error) {
+			await mounted[Symbol.asyncDispose]();
+			throw error;
+		}
 	}
 }

@@ -5,6 +5,8 @@ import {compareVectors, formatVector, joinVectors, type VersionVector} from '../
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Server, type ServerSet} from '../../membership/server-set.ts';
 import {OVERSIZED_REMEDY, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
+import {S_IFDIR, S_IFLNK, S_IFMT} from '../../system/posix/statx.ts';
+import {groupBy} from '../../system/util/group-by.ts';
 
 /**
  * How to choose if the versions cannot be ordered. `most`: the version on most servers. `newest`: the one modified
@@ -49,9 +51,6 @@ export interface Conflict {
 	readonly replicas: readonly Replica[];
 }
 
-const S_IFMT = 0o170000;
-const S_IFDIR = 0o040000;
-const S_IFLNK = 0o120000;
 const BLAME_DIGITS = 24;
 
 /** Whether a replica is a directory. */
@@ -67,9 +66,6 @@ export const parseBlame = (changelog: string | null): Blame => {
 		? {data: part(0), metadata: part(8), entries: part(16)}
 		: {data: 0, metadata: 0, entries: 0};
 };
-
-/** Byte offset of each counter in a changelog. */
-export const CHANGELOG_OFFSETS = {data: 0, metadata: 4} as const;
 
 /** Whether every replica is blamed by another, so that none can be the heal source. */
 export const blameEachOther = (replicas: readonly Replica[], part: keyof Blame): boolean =>
@@ -136,15 +132,6 @@ export const CLOCK_TOLERANCE_MS = 10_000;
 
 type Group = readonly Replica[];
 
-const groupByVersion = ({kind, replicas}: Conflict): readonly Group[] => {
-	const groups = new Map<string, Replica[]>();
-	for (const replica of replicas) {
-		const key = versionKey(kind, replica);
-		groups.set(key, [...(groups.get(key) ?? []), replica]);
-	}
-	return [...groups.values()];
-};
-
 /** Returns the group whose version dominates all others; undefined if none does or a version is unknown. */
 const findDominant = (
 	groups: readonly Group[],
@@ -210,7 +197,7 @@ const selectDistinct = (group: Group): Group =>
 
 /** Chooses the winner of a conflict. Returns undefined if the admin has to choose. */
 export const resolveConflict = (conflict: Conflict, options: ResolutionOptions): Resolution | undefined => {
-	const groups = groupByVersion(conflict);
+	const groups = [...groupBy(conflict.replicas, replica => versionKey(conflict.kind, replica)).values()];
 	const chosen = choose(groups, options);
 	if (chosen === undefined) return undefined;
 	const [group, why] = chosen;

@@ -51,7 +51,6 @@ const CREATE = [
 	'--create',
 	'--format=pax',
 	'--pax-option=delete=atime,delete=ctime,exthdr.name=%d/PaxHeaders/%f',
-	'--no-recursion',
 	'--null',
 	'--verbatim-files-from',
 	'--files-from=-',
@@ -145,18 +144,27 @@ export const writeStream = async (
 	if (streams[0] !== undefined) throw streams[0];
 };
 
+/** A file or directory to archive, relative to `root`. */
+export interface ArchivedPath {
+	readonly root: string;
+	readonly path: BytePath;
+	readonly isRecursive: boolean;
+}
+
 /**
- * Archives files that do not change meanwhile, without recursing into directories. Skips sockets.
- * @param paths Relative to `root`.
+ * Archives files that do not change meanwhile. Skips sockets.
  * @throws HekafsError HEKAFS_PROGRAM_FAILED if a file is unreadable or has changed; the errors of `writeStream`.
  */
 export const writeArchive = async ({
 	root,
-	paths,
+	path,
+	isRecursive,
 	...target
-}: ArchiveTarget & {readonly root: string; readonly paths: readonly BytePath[]}): Promise<void> => {
-	await using tar = new Subprocess('tar', ['-C', root, '--warning=no-file-ignored', ...CREATE]);
-	tar.child.stdin.end(paths.map(path => `./${path}\0`).join(''), 'latin1');
+}: ArchiveTarget & ArchivedPath): Promise<void> => {
+	const recursion = isRecursive ? '--recursion' : '--no-recursion';
+	await using tar = new Subprocess('tar', ['-C', root, '--warning=no-file-ignored', recursion, ...CREATE]);
+	// An argument could not hold a name that is not UTF-8.
+	tar.child.stdin.end(`./${path}\0`, 'latin1');
 	await writeStream(tar.child.stdout, target);
 	const {code, stderr} = await tar.ended;
 	if (code !== 0 || stderr !== '')

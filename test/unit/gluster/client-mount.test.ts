@@ -3,7 +3,6 @@ import fc from 'fast-check';
 import {
 	clientArguments,
 	type ClientMountOptions,
-	parsePendingCount,
 	parseReplicateState,
 } from '../../../src/gluster/client-mount.ts';
 
@@ -60,8 +59,6 @@ test('.meta: parses the state and changelog name of each brick', t => {
 		childCount: 2,
 		up: [true, false],
 		pendingKeys: ['trusted.afr.cfs-1', 'trusted.afr.cfs-2'],
-		quorumType: 'auto',
-		hasQuorum: true,
 	});
 });
 
@@ -74,21 +71,11 @@ test('.meta: rejects text that does not describe every child', t => {
 	t.is(parseReplicateState(TEXT.slice(0, 60)), undefined);
 });
 
-test('.meta: treats a missing or unknown value as down', t => {
-	t.false(parseReplicateState(TEXT.replace('\nup = 1', '\nup = 0'))?.hasQuorum);
-	t.false(parseReplicateState(TEXT.replace('\nup = 1', ''))?.hasQuorum);
+test('.meta: treats an unknown value as down', t => {
 	t.deepEqual(parseReplicateState(TEXT.replace('child_up[0] = 1', 'child_up[0] = yes'))?.up, [false, false]);
 });
 
 test('.meta: never throws on arbitrary text', t => {
 	fc.assert(fc.property(fc.string(), text => parseReplicateState(text) === undefined));
 	t.pass();
-});
-
-test('.meta: parses the NUL-terminated count of pending heals', t => {
-	t.is(parsePendingCount(Buffer.from('0\0')), 0);
-	t.is(parsePendingCount(Buffer.from('1051\0')), 1051);
-	t.is(parsePendingCount(Buffer.from('4')), 4);
-	for (const text of ['', '\0', '-1\0', '1 2', '0x10', '9'.repeat(20)])
-		t.is(parsePendingCount(Buffer.from(text)), undefined, text);
 });

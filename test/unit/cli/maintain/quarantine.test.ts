@@ -1,4 +1,5 @@
 /** Restoring quarantined versions, which must never write outside the tree. */
+import {execFileSync} from 'node:child_process';
 import {
 	chmodSync,
 	closeSync,
@@ -46,7 +47,8 @@ const setUp = async (
 	const fd = openSync(archive, 'wx');
 	await writeArchive({
 		root: brick!,
-		paths: [assumeBytePath(name)],
+		path: assumeBytePath(name),
+		isRecursive: false,
 		compression: 'gzip',
 		fd,
 		signal,
@@ -95,4 +97,20 @@ test('restores the mode of the root directory', async t => {
 	t.is(await restore(), root);
 	t.is(statSync(root).mode & 0o7777, 0o2750);
 	t.deepEqual(readdirSync(root), []);
+});
+
+test('the archive of a quarantined directory has its contents only if it is recursive', async t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-quarantine-'));
+	t.teardown(() => rmSync(root, {recursive: true}));
+	mkdirSync(path.join(root, 'd/sub'), {recursive: true});
+	symlinkSync('/etc', path.join(root, 'd/sub/link'));
+	const listMembers = async (isRecursive: boolean): Promise<string> => {
+		const archive = path.join(root, 'a.tar');
+		const fd = openSync(archive, 'w');
+		await writeArchive({root, path: assumeBytePath('d'), isRecursive, compression: 'none', fd, signal});
+		closeSync(fd);
+		return execFileSync('tar', ['-tf', archive], {encoding: 'utf8'});
+	};
+	t.is(await listMembers(true), './d/\n./d/sub/\n./d/sub/link\n');
+	t.is(await listMembers(false), './d/\n');
 });

@@ -44,7 +44,11 @@ test('expires a version by elapsed time, whatever the clock says', async t => {
 		versions: {lost: null, kept: null},
 	} as const;
 	writeFileSync(join(root, 'f'), '');
-	await staging.stage(root, [assumeBytePath('f')], {...file, ...conflict}, new AbortController().signal);
+	await staging.stage(
+		{root, path: assumeBytePath('f'), isRecursive: false},
+		{...file, ...conflict},
+		new AbortController().signal,
+	);
 
 	const counts = [];
 	const aheadMs = Date.now() + 3000 * DAY_MS;
