@@ -29,8 +29,6 @@ export interface PeerEndpoint extends EndpointBase {
 	readonly kind?: 'download' | 'enrollment';
 	/** Without a schema, the reply is any JSON object, and the caller validates the fields that it uses. */
 	readonly reply?: z.ZodType<object>;
-	/** For a download: interim responses keep the client waiting for up to ten minutes. */
-	readonly isSlowToPrepare?: true;
 	/** Default: PEER_MAX_BODY_BYTES for both. */
 	readonly maxBodyBytes?: {readonly members: number; readonly others: number};
 }
