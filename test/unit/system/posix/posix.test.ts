@@ -88,10 +88,8 @@ test('getErrno returns the errno of a system error, and EIO for other errors', t
 	t.is(getErrno(new Error('other')), Errno.EIO);
 });
 
-test("the errno table matches this machine's", t => {
-	const table: Record<string, number> = Errno;
-	for (const [name, number] of Object.entries(os.constants.errno))
-		if (name in table) t.is(table[name], -number, name);
+test('an errno with two names has the name that Linux uses', t => {
+	t.deepEqual([-11, -95].map(errnoName), ['EAGAIN', 'EOPNOTSUPP']);
 });
 
 test('reads and writes at offsets, also through a view in the middle of a buffer', t => {
