@@ -30,20 +30,19 @@ const countFuseDescriptors = (): number =>
 const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? bySize({small: 2, full: 40}));
 
 test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and no thread`, async t => {
-	const round = async (i: number): Promise<void> =>
+	const round = async (): Promise<void> =>
 		withMount(t, {workers: 2}, async ({mountpoint, session}) => {
 			const reader = start('sh', ['-c', `exec 3<${mountpoint}/plain; echo open; exec sleep 30`]);
 			await eventually('the file is open', () => session.stats().requests > 3);
-			if (i % 2 === 0) await session.unmount();
-			else await session.unmount({lazy: true});
+			await session.unmount();
 			t.is(await session.closed, 'unmounted');
 			t.is(session.stats().workers, 0);
 			reader.child.kill('SIGKILL');
 			await reader.result;
 		});
-	await round(0);
+	await round();
 	const before = {descriptors: descriptors(), threads: threads()};
-	for (let i = 0; i < ROUNDS; i++) await round(i);
+	for (let i = 0; i < ROUNDS; i++) await round();
 	await eventually('descriptors are released', () => descriptors() <= before.descriptors);
 	await eventually('threads have exited', () => threads() <= before.threads);
 });
@@ -57,7 +56,7 @@ test.serial('unmounts with operations hung', async t => {
 		t.true(performance.now() - startMs < 30_000);
 		t.deepEqual(new Set(await waitForExitCodes(hung)), new Set([1]));
 		// Nothing releases the hung operations, so only termination ends their threads.
-		await eventually('no thread is stuck', () => session.stats().stuckWorkers === 0);
+		await eventually('no thread is stuck', () => session.stats().workers === 0);
 	});
 });
 
@@ -71,12 +70,12 @@ test.serial('a thread that hangs in a system call does not block the unmount', a
 		const startMs = performance.now();
 		await session.unmount();
 		t.true(performance.now() - startMs < 30_000);
-		t.is(session.stats().stuckWorkers, 1);
+		t.is(session.stats().workers, 1);
 		t.is(countFuseDescriptors(), 1, 'the descriptor stays open, or the thread could reply into another file');
 		t.is((await stuck.result).code, 1);
 		// Opening the other end of the FIFO unblocks the thread.
 		fs.closeSync(fs.openSync(fifo, 'w'));
-		await eventually('the thread ends', () => session.stats().stuckWorkers === 0);
+		await eventually('the thread ends', () => session.stats().workers === 0);
 	});
 	// The FIFO's descriptor leaks, because the thread was terminated before it could close it.
 	t.is(countFuseDescriptors(), 0);

@@ -3,7 +3,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../system/errors.ts';
 import {Errno, errnoName} from '../system/posix/errno.ts';
-import {close, O, openat, read, write} from '../system/posix/files.ts';
+import {O, openat, read, write} from '../system/posix/files.ts';
 import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
 import {AT_FDCWD, cstring} from '../system/posix/libc.ts';
 import {negotiateInit, type InitOptions, type NegotiatedProtocol} from './wire/init.ts';
@@ -16,8 +16,6 @@ export interface FuseMountOptions extends Pick<InitOptions, 'maxWrite'> {
 	readonly mountpoint: string;
 	readonly fsname: string;
 	readonly subtype: string;
-	readonly allowOther: boolean;
-	readonly defaultPermissions: boolean;
 }
 
 /**
@@ -59,11 +57,7 @@ const REMEDIES: Readonly<Record<number, string>> = {
  * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_MOUNT_FAILED
  */
 export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnection => {
-	const data = [
-		`fd=${fd},rootmode=40000,user_id=0,group_id=0,max_read=${options.maxWrite}`,
-		options.allowOther ? ',allow_other' : '',
-		options.defaultPermissions ? ',default_permissions' : '',
-	].join('');
+	const data = `fd=${fd},rootmode=40000,user_id=0,group_id=0,max_read=${options.maxWrite},allow_other,default_permissions`;
 	const {mountpoint, fsname, subtype} = options;
 	const result = mount(fsname, mountpoint, `fuse.${subtype}`, MS.NOSUID | MS.NODEV, data);
 	if (result < 0) {
@@ -137,5 +131,3 @@ export const abortAndUnmount = (mountpoint: string, connection: FuseConnection):
 	if (findConnectionNumber(mountpoint) === connection.number)
 		umount2(mountpoint, MNT.FORCE | MNT.DETACH | UMOUNT_NOFOLLOW);
 };
-
-export {close as closeDevice};

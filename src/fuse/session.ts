@@ -2,7 +2,7 @@
 import createDebug from 'debug';
 import {HekafsError} from '../system/errors.ts';
 import {Errno} from '../system/posix/errno.ts';
-import {write} from '../system/posix/files.ts';
+import {write, close} from '../system/posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../system/posix/libc.ts';
 import * as pooled from '../system/posix/pooled.ts';
 import {STATX_SIZE} from '../system/posix/statx.ts';
@@ -12,7 +12,6 @@ import {systemClock} from '../system/util/coalescing-clock.ts';
 import {pollUntil, realClock, sleep, unrefClock, withTimeout} from '../system/util/wait.ts';
 import {ControlBlock, createControlBuffer, type SessionEndReason} from './control.ts';
 import {
-	closeDevice,
 	findConnectionNumber,
 	handshake,
 	mountDevice,
@@ -72,12 +71,6 @@ export interface SessionOptions {
 	readonly deadlineMs?: number;
 	/** Deadlines by opcode. 0 disables the deadline, which is the default for SETLKW. */
 	readonly deadlinesMs?: Readonly<Partial<Record<OpcodeName, number>>>;
-	/** Largest WRITE and READ in bytes: a multiple of 4096, at most 1 MiB. Default 256 KiB. */
-	readonly maxWrite?: number;
-	readonly allowOther?: boolean;
-	readonly defaultPermissions?: boolean;
-	/** Whether the kernel forwards flock and fcntl locks to the filesystem. Default true. */
-	readonly locks?: boolean;
 	/** The kernel's request timeouts. Default: this machine's sysctls. */
 	readonly requestLimits?: RequestLimits;
 	/** Called with messages that worker modules post to their parentPort. */
@@ -92,6 +85,8 @@ export interface SessionOptions {
 
 /** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0086). */
 const MIN_WORKERS = 2;
+/** The largest WRITE and READ, in bytes: a multiple of 4096, at most 1 MiB. */
+const MAX_WRITE = 256 * 1024;
 
 /** Options with every default filled in. */
 type SessionSettings = Required<Omit<SessionOptions, 'deadlinesMs' | 'left'>> &
@@ -106,10 +101,6 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 		workers: 8,
 		maxWorkers: 128,
 		deadlineMs: 10_000,
-		maxWrite: 256 * 1024,
-		allowOther: true,
-		defaultPermissions: true,
-		locks: true,
 		requestLimits: options.left?.requestLimits ?? readRequestLimits(),
 		onMessage: () => undefined,
 		onProblem: () => undefined,
@@ -117,9 +108,7 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 		...options,
 		mountpoint: resolveMountpoint(options.mountpoint),
 	};
-	const {maxWrite, workers, maxWorkers} = settings;
-	if (maxWrite % 4096 !== 0 || maxWrite < 4096 || maxWrite > 1 << 20)
-		throw new HekafsError('HEKAFS_USAGE', `maxWrite must be a multiple of 4096 up to 1 MiB, got ${maxWrite}`);
+	const {workers, maxWorkers} = settings;
 	// A single worker would always be the last free one, and never run anything.
 	if (workers < MIN_WORKERS || maxWorkers < workers)
 		throw new HekafsError(
@@ -130,6 +119,7 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 };
 
 export interface SessionStats {
+	/** The number of threads. After the end of the session, these are the ones that hang in a system call. */
 	readonly workers: number;
 	readonly inFlight: number;
 	readonly queued: number;
@@ -141,48 +131,6 @@ export interface SessionStats {
 	readonly requests: number;
 	/** Requests refused because the queue was full. */
 	readonly refused: number;
-	/**
-	 * Threads that still hang in a system call after the session has ended. `process.exit()` joins all threads and would
-	 * block on them, so end such a process with SIGKILL.
-	 */
-	readonly stuckWorkers: number;
-}
-
-/** A mounted FUSE filesystem. */
-export interface Session extends AsyncDisposable {
-	/** N of /sys/fs/fuse/connections/N. */
-	readonly connection: number;
-	/** Where the next process finds the session's state if this one is killed. */
-	readonly layout: SessionLayout;
-	/** Resolves with the reason when the kernel sends no more requests. */
-	readonly closed: Promise<SessionEndReason>;
-	/** Invalidates the kernel's caches for this mount. */
-	readonly notifier: Notifier;
-	/** Returns the current load of the workers and queues. */
-	stats(): SessionStats;
-	/** Calls `listener` once, at the next request or the end of the session. Adding it again meanwhile has no effect. */
-	onNextRequest(listener: () => void): void;
-	/** Lists the clients that wait for a lock. See `listLockWaiters`. */
-	lockWaiters(): readonly LockWaiter[];
-	/** Returns the reply counts and durations since the start, by opcode. */
-	opcodeStats(): readonly OpcodeStats[];
-	/**
-	 * Stops reading, and finishes the requests already read. The kernel queues further requests until `resume`, or for
-	 * the next process.
-	 * @returns undefined if requests are still running after `timeoutMs`; the session has then resumed.
-	 */
-	suspend(timeoutMs: number): Promise<SessionHandover | undefined>;
-	/**
-	 * Resumes serving, or starts serving a mount that was handed over.
-	 * @param handover The result of this session's own `suspend`, if the handover was cancelled.
-	 */
-	resume(handover?: SessionHandover): void;
-	/**
-	 * Unmounts. If files are open, unmounts lazily and invalidates their handles. Resolves within a few seconds even if
-	 * requests hang.
-	 * @param options With `lazy`, skips the attempt at a plain unmount.
-	 */
-	unmount(options?: {readonly lazy?: boolean}): Promise<void>;
 }
 
 const debug = createDebug('hekafs:fuse');
@@ -195,9 +143,13 @@ const STEP_MS = 2000;
 /** How long in-flight operations may continue after a lazy unmount. */
 const DRAIN_MS = 1000;
 
-class FuseSession implements Session {
+/** A mounted FUSE filesystem, from `mountSession`. */
+export class Session {
+	/** Resolves with the reason when the kernel sends no more requests. */
 	readonly closed: Promise<SessionEndReason>;
+	/** Invalidates the kernel's caches for this mount. */
 	readonly notifier: Notifier;
+	/** Where the next process finds the session's state if this one is killed. */
 	readonly layout: SessionLayout;
 	readonly #fd: number;
 	readonly #connection: FuseConnection;
@@ -221,7 +173,6 @@ class FuseSession implements Session {
 	#unmounting: Promise<void> | undefined;
 	/** The cleanup after the session has ended, once it has begun. */
 	#cleanup: Promise<void> | undefined;
-	#stuckWorkers = 0;
 
 	constructor(fd: number, connection: FuseConnection, settings: SessionSettings) {
 		this.#fd = fd;
@@ -229,11 +180,7 @@ class FuseSession implements Session {
 		this.#settings = settings;
 		this.closed = new Promise(resolve => (this.#resolveClosed = resolve));
 		const controlBuffer = createControlBuffer(settings.maxWorkers);
-		const queueBuffers = createQueueBuffers(
-			QUEUE_SLOTS,
-			QUEUE_RESERVED,
-			settings.maxWrite + READ_BUFFER_SLACK,
-		);
+		const queueBuffers = createQueueBuffers(QUEUE_SLOTS, QUEUE_RESERVED, MAX_WRITE + READ_BUFFER_SLACK);
 		const lockWaits = createLockWaitBuffers();
 		this.layout = describeSessionLayout(
 			{fd, connection: connection.number, requestLimits: settings.requestLimits},
@@ -252,13 +199,13 @@ class FuseSession implements Session {
 			encodeErrorReply(message, low, high, error);
 			write(fd, message);
 		};
-		const {workers, maxWrite, workerModule, workerData, onMessage, onProblem, maxWorkers} = settings;
+		const {workers, workerModule, workerData, onMessage, onProblem, maxWorkers} = settings;
 		const pool = (this.#pool = new WorkerPool({
 			fd,
 			workerModule,
 			workerData,
 			minWorkers: MIN_WORKERS,
-			maxWrite,
+			maxWrite: MAX_WRITE,
 			control,
 			controlBuffer,
 			queue: queueBuffers,
@@ -299,6 +246,7 @@ class FuseSession implements Session {
 		process.on('exit', this.#onExit);
 	}
 
+	/** N of /sys/fs/fuse/connections/N. */
 	get connection(): number {
 		return this.#connection.number;
 	}
@@ -330,6 +278,7 @@ class FuseSession implements Session {
 		}
 	}
 
+	/** Returns the current load of the workers and queues. */
 	stats(): SessionStats {
 		return {
 			...this.#control.totals(),
@@ -339,10 +288,10 @@ class FuseSession implements Session {
 			overdueAnswered: this.#watchdog.overdueAnswered,
 			longestRunningMs: this.#watchdog.longestRunningMs,
 			refused: this.#control.refused,
-			stuckWorkers: this.#stuckWorkers,
 		};
 	}
 
+	/** Calls `listener` once, at the next request or the end of the session. Adding it again meanwhile has no effect. */
 	onNextRequest(listener: () => void): void {
 		const listeners = this.#requestListeners;
 		if (listeners.size === 0)
@@ -354,14 +303,21 @@ class FuseSession implements Session {
 		listeners.add(listener);
 	}
 
+	/** Lists the clients that wait for a lock. See `listLockWaiters`. */
 	lockWaiters(): readonly LockWaiter[] {
 		return listLockWaiters(this.#parked);
 	}
 
+	/** Returns the reply counts and durations since the start, by opcode. */
 	opcodeStats(): readonly OpcodeStats[] {
 		return sumStats(this.#stats, this.#control.usedSlots);
 	}
 
+	/**
+	 * Stops reading, and finishes the requests already read. The kernel queues further requests until `resume`, or for
+	 * the next process.
+	 * @returns undefined if requests are still running after `timeoutMs`; the session has then resumed.
+	 */
 	async suspend(timeoutMs: number): Promise<SessionHandover | undefined> {
 		const mountpoint = cstring(this.#settings.mountpoint);
 		let wakeupCall: Promise<unknown> | undefined;
@@ -385,6 +341,10 @@ class FuseSession implements Session {
 		return {fd, connection, requestLimits, waiting: drainQueue(this.#parked)};
 	}
 
+	/**
+	 * Resumes serving, or starts serving a mount that was handed over.
+	 * @param handover The result of this session's own `suspend`, if the handover was cancelled.
+	 */
 	resume(handover?: SessionHandover): void {
 		this.#requeue(handover?.waiting ?? []);
 		this.#control.isPaused = false;
@@ -402,12 +362,12 @@ class FuseSession implements Session {
 		}
 	}
 
-	unmount({lazy = false}: {readonly lazy?: boolean} = {}): Promise<void> {
-		return (this.#unmounting ??= this.#unmount(lazy));
-	}
-
-	[Symbol.asyncDispose](): Promise<void> {
-		return this.unmount();
+	/**
+	 * Unmounts. If files are open, unmounts lazily and invalidates their handles. Resolves within a few seconds even if
+	 * requests hang.
+	 */
+	unmount(): Promise<void> {
+		return (this.#unmounting ??= this.#unmount());
 	}
 
 	#tick(): void {
@@ -453,21 +413,21 @@ class FuseSession implements Session {
 		abortAndUnmount(this.#settings.mountpoint, this.#connection);
 	}
 
-	async #unmount(lazy: boolean): Promise<void> {
-		if (this.#control.ended === undefined) await this.#detach(lazy);
+	async #unmount(): Promise<void> {
+		if (this.#control.ended === undefined) await this.#detach();
 		this.#cleanup ??= this.#cleanUp(this.#control.ended ?? 'unmounted');
 		await this.#cleanup;
 	}
 
 	/** Detaches the mount, and ends the connection. */
-	async #detach(lazy: boolean): Promise<void> {
+	async #detach(): Promise<void> {
 		const {mountpoint} = this.#settings;
 		const umount = async (flags: number): Promise<0 | Errno> => {
 			if (findConnectionNumber(mountpoint) !== this.connection) return Errno.EINVAL;
 			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
 			return withTimeout(done, STEP_MS, () => Errno.ETIMEDOUT, unrefClock);
 		};
-		let result = lazy ? Errno.EBUSY : await umount(0);
+		let result = await umount(0);
 		if (result === Errno.EBUSY) {
 			result = await umount(MNT.DETACH);
 			await this.#waitUntil(() => this.#isIdle(), DRAIN_MS);
@@ -517,16 +477,12 @@ class FuseSession implements Session {
 			abortAndUnmount(this.#settings.mountpoint, this.#connection);
 		this.#connection.close();
 		if (allExited) {
-			closeDevice(this.#fd);
+			close(this.#fd);
 			return;
 		}
 		// Keep the descriptor open: a thread that returns later would otherwise write its reply to a file that reuses the
 		// number.
-		this.#stuckWorkers = this.#pool.size;
-		void this.#pool.whenEmpty().then(() => {
-			this.#stuckWorkers = 0;
-			closeDevice(this.#fd);
-		});
+		void this.#pool.whenEmpty().then(() => close(this.#fd));
 	}
 }
 
@@ -536,12 +492,12 @@ const createMount = (
 	const fd = openDevice();
 	let connection: FuseConnection | undefined;
 	try {
-		connection = mountDevice(fd, settings);
-		handshake(fd, {...settings, requestTimeoutS: chooseRequestTimeoutS(settings.requestLimits)});
+		connection = mountDevice(fd, {...settings, maxWrite: MAX_WRITE});
+		handshake(fd, {maxWrite: MAX_WRITE, requestTimeoutS: chooseRequestTimeoutS(settings.requestLimits)});
 		return {fd, connection};
 	} catch (error) {
 		if (connection !== undefined) abortAndUnmount(settings.mountpoint, connection);
-		closeDevice(fd);
+		close(fd);
 		throw error;
 	}
 };
@@ -559,7 +515,7 @@ export const mountSession = async (options: SessionOptions): Promise<Session> =>
 			? createMount(settings)
 			: {fd: left.fd, connection: new FuseConnection(left.connection)};
 	debug('%s is connection %d', settings.mountpoint, connection.number);
-	const session = new FuseSession(fd, connection, settings);
+	const session = new Session(fd, connection, settings);
 	try {
 		await session.start();
 		return session;

@@ -19,6 +19,8 @@ const OLDEST_MINOR = 23;
  */
 const REQUESTED_FLAGS =
 	INIT.ASYNC_READ |
+	INIT.POSIX_LOCKS |
+	INIT.FLOCK_LOCKS |
 	INIT.ATOMIC_O_TRUNC |
 	INIT.BIG_WRITES |
 	INIT.AUTO_INVAL_DATA |
@@ -29,7 +31,6 @@ const REQUESTED_FLAGS =
 	INIT.HANDLE_KILLPRIV_V2 |
 	INIT.INIT_EXT;
 const REQUESTED_FLAGS2 = INIT2.CREATE_SUPP_GROUP | INIT2.DIRECT_IO_ALLOW_MMAP;
-const LOCKS = INIT.POSIX_LOCKS | INIT.FLOCK_LOCKS;
 
 /**
  * The kernel's limit on outstanding background requests (readahead, asynchronous direct I/O), and where it starts to
@@ -40,8 +41,6 @@ const CONGESTION_THRESHOLD = 48;
 
 export interface InitOptions {
 	readonly maxWrite: number;
-	/** Whether the kernel forwards flock and fcntl locks instead of handling them locally. */
-	readonly locks: boolean;
 	/** How long a request may take before the kernel aborts the connection; 0 uses the machine's default. */
 	readonly requestTimeoutS: number;
 }
@@ -77,8 +76,7 @@ export const negotiateInit = (
 	if (major < FUSE_KERNEL_VERSION || kernelMinor < OLDEST_MINOR)
 		return {outcome: 'too-old', size: INIT_OUT_SIZE};
 	const minor = Math.min(kernelMinor, NEWEST_MINOR);
-	const wanted = REQUESTED_FLAGS | (options.locks ? LOCKS : 0);
-	const flags = wanted & request.uint32(52);
+	const flags = REQUESTED_FLAGS & request.uint32(52);
 	const extended = (flags & INIT.INIT_EXT) !== 0 && request.end >= 60;
 	const wanted2 = REQUESTED_FLAGS2 | (options.requestTimeoutS > 0 ? INIT2.REQUEST_TIMEOUT : 0);
 	const flags2 = extended ? wanted2 & request.uint32(56) : 0;

@@ -90,7 +90,6 @@ test('INIT requests exactly the supported capabilities', t => {
 	const reply = new ReplyBuffer(4096);
 	const {outcome, size} = negotiateInit(request, reply, {
 		maxWrite: 262144,
-		locks: true,
 		requestTimeoutS: 0,
 	});
 	const length = reply.finish(request.uniqueLow, request.uniqueHigh, size);
@@ -106,11 +105,10 @@ test('INIT adapts to an older minor version, retries a newer major, and rejects 
 		bytes.writeUInt32LE(flags, 52);
 		const request = load(bytes);
 		request.parse(bytes.length);
-		const options = {maxWrite: 4096, locks: false, requestTimeoutS: 0};
+		const options = {maxWrite: 4096, requestTimeoutS: 0};
 		return negotiateInit(request, new ReplyBuffer(4096), options).outcome;
 	};
 	t.deepEqual(negotiate(7, 31, 1), {minor: 31, flags: 1, flags2: 0});
-	t.deepEqual(negotiate(7, 31, 2), {minor: 31, flags: 0, flags2: 0}, 'locks only when wanted');
 	t.deepEqual(negotiate(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'never READDIRPLUS');
 	t.is(negotiate(8, 0, 1), 'retry');
 	t.is(negotiate(7, 22, 1), 'too-old');
@@ -124,7 +122,7 @@ test('INIT requests a timeout only if one is wanted and the kernel supports it',
 		const request = load(bytes);
 		request.parse(bytes.length);
 		const reply = new ReplyBuffer(4096);
-		negotiateInit(request, reply, {maxWrite: 4096, locks: true, requestTimeoutS});
+		negotiateInit(request, reply, {maxWrite: 4096, requestTimeoutS});
 		const payload = reply.memory.subarray(OUT_HEADER_SIZE);
 		return [payload.readUInt32LE(32), payload.readUInt16LE(40)];
 	};
