@@ -272,8 +272,8 @@ export class Dispatcher {
 		const result = handler(this, this.request);
 		if (result === RETRY_LATER) return WOULD_BLOCK;
 		if (result < -ERRNO_MAX) throw new Error(`${result} is not a valid errno`);
-		// The kernel caches ENOSYS for the life of the mount, so only NOT_IMPLEMENTED may return it.
-		return result === Errno.ENOSYS && handler !== NOT_IMPLEMENTED ? Errno.EOPNOTSUPP : result;
+		// The kernel caches ENOSYS for the life of the mount, and would never send this opcode again.
+		return result === Errno.ENOSYS ? Errno.EOPNOTSUPP : result;
 	}
 
 	/**
@@ -377,11 +377,6 @@ const setlk: Handler = (d, r) => {
 	return Math.min(result, 0);
 };
 
-/**
- * Replies ENOSYS, which the kernel caches for the life of the mount. Use it only for operations that the kernel can
- * skip or emulate.
- */
-const NOT_IMPLEMENTED: Handler = () => Errno.ENOSYS;
 /** Filesystems without ioctls return ENOTTY, not ENOSYS. */
 const rejectIoctl: Handler = () => Errno.ENOTTY;
 const emptyReply: Handler = () => 0;
@@ -451,10 +446,8 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 		d.encodeCreate(d.ops.tmpfile(d.caller, r.nodeid, r.uint32(40), r.uint32(44), r.uint32(48))),
 	// Handled by serve.ts before dispatch.
 	INTERRUPT: noReply,
-	BMAP: NOT_IMPLEMENTED,
 	DESTROY: emptyReply,
 	IOCTL: rejectIoctl,
-	POLL: NOT_IMPLEMENTED,
 	NOTIFY_REPLY: noReply,
 	BATCH_FORGET: batchForget,
 	FALLOCATE: (d, r) => d.ops.fallocate(d.caller, r.nodeid, r.fh, r.uint32(64), r.uint64(48), r.uint64(56)),
@@ -466,21 +459,12 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 		return 8;
 	},
 	COPY_FILE_RANGE: copyFileRange,
-	SETUPMAPPING: NOT_IMPLEMENTED,
-	REMOVEMAPPING: NOT_IMPLEMENTED,
-	// syncfs(2) then flushes only the kernel's own dirty data, and without a write-back cache there is none.
-	SYNCFS: NOT_IMPLEMENTED,
-	// The kernel falls back to GETATTR and COPY_FILE_RANGE.
-	STATX: NOT_IMPLEMENTED,
-	COPY_FILE_RANGE_64: NOT_IMPLEMENTED,
 };
 
 /** Whether the reply to an opcode is independent of the filesystem. Such a request never blocks. */
 export const hasFixedReply = (opcode: number): boolean => {
 	const handler = HANDLERS[opcode];
-	return (
-		handler === NOT_IMPLEMENTED || handler === emptyReply || handler === noReply || handler === rejectIoctl
-	);
+	return handler === emptyReply || handler === noReply || handler === rejectIoctl;
 };
 
 const HANDLERS: (Handler | undefined)[] = new Array<Handler | undefined>(OPCODE_LIMIT).fill(undefined);

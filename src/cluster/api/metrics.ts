@@ -68,10 +68,8 @@ const KIND_BY_NAME = {
 	ACCESS: 'attributes',
 	CREATE: 'create',
 	INTERRUPT: 'other',
-	BMAP: 'other',
 	DESTROY: 'other',
 	IOCTL: 'other',
-	POLL: 'other',
 	NOTIFY_REPLY: 'other',
 	BATCH_FORGET: 'other',
 	FALLOCATE: 'write',
@@ -79,12 +77,7 @@ const KIND_BY_NAME = {
 	RENAME2: 'rename',
 	LSEEK: 'read',
 	COPY_FILE_RANGE: 'write',
-	SETUPMAPPING: 'other',
-	REMOVEMAPPING: 'other',
-	SYNCFS: 'sync',
 	TMPFILE: 'create',
-	STATX: 'attributes',
-	COPY_FILE_RANGE_64: 'write',
 } as const satisfies Record<OpcodeName, OperationKind>;
 
 const KIND_BY_OPCODE = new Array<OperationKind>(OPCODE_LIMIT).fill('other');

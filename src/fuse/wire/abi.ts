@@ -4,7 +4,11 @@
 
 export const FUSE_KERNEL_VERSION = 7;
 
-/** enum fuse_opcode. */
+/**
+ * The implemented part of enum fuse_opcode. Any other request gets ENOSYS, which the kernel caches for the life of the
+ * mount. It then falls back from STATX to GETATTR and from COPY_FILE_RANGE_64 to COPY_FILE_RANGE, and SYNCFS has nothing
+ * to do without a write-back cache.
+ */
 export const OPCODE = {
 	LOOKUP: 1,
 	FORGET: 2,
@@ -40,10 +44,8 @@ export const OPCODE = {
 	ACCESS: 34,
 	CREATE: 35,
 	INTERRUPT: 36,
-	BMAP: 37,
 	DESTROY: 38,
 	IOCTL: 39,
-	POLL: 40,
 	NOTIFY_REPLY: 41,
 	BATCH_FORGET: 42,
 	FALLOCATE: 43,
@@ -51,12 +53,7 @@ export const OPCODE = {
 	RENAME2: 45,
 	LSEEK: 46,
 	COPY_FILE_RANGE: 47,
-	SETUPMAPPING: 48,
-	REMOVEMAPPING: 49,
-	SYNCFS: 50,
 	TMPFILE: 51,
-	STATX: 52,
-	COPY_FILE_RANGE_64: 53,
 } as const;
 export type OpcodeName = keyof typeof OPCODE;
 /** Opcodes are below this; tables indexed by opcode have this many rows. */
@@ -73,13 +70,10 @@ export const INIT = {
 	ASYNC_READ: 1 << 0,
 	POSIX_LOCKS: 1 << 1,
 	ATOMIC_O_TRUNC: 1 << 3,
-	EXPORT_SUPPORT: 1 << 4,
 	BIG_WRITES: 1 << 5,
-	DONT_MASK: 1 << 6,
 	FLOCK_LOCKS: 1 << 10,
 	AUTO_INVAL_DATA: 1 << 12,
 	ASYNC_DIO: 1 << 15,
-	WRITEBACK_CACHE: 1 << 16,
 	PARALLEL_DIROPS: 1 << 18,
 	ABORT_ERROR: 1 << 21,
 	MAX_PAGES: 1 << 22,
@@ -105,8 +99,6 @@ export const FATTR = {
 	FH: 1 << 6,
 	ATIME_NOW: 1 << 7,
 	MTIME_NOW: 1 << 8,
-	LOCKOWNER: 1 << 9,
-	CTIME: 1 << 10,
 	KILL_SUIDGID: 1 << 11,
 } as const;
 
@@ -114,12 +106,6 @@ export const FATTR = {
 export const FOPEN = {
 	DIRECT_IO: 1 << 0,
 	KEEP_CACHE: 1 << 1,
-	NONSEEKABLE: 1 << 2,
-	CACHE_DIR: 1 << 3,
-	STREAM: 1 << 4,
-	NOFLUSH: 1 << 5,
-	PARALLEL_DIRECT_WRITES: 1 << 6,
-	PASSTHROUGH: 1 << 7,
 } as const;
 
 export const FUSE_GETATTR_FH = 1 << 0;
@@ -132,7 +118,7 @@ export const FUSE_LK_FLOCK = 1 << 0;
 export const FUSE_EXT_GROUPS = 32;
 
 /** enum fuse_notify_code. */
-export const NOTIFY = {INVAL_INODE: 2, INVAL_ENTRY: 3, DELETE: 6, RESEND: 7} as const;
+export const NOTIFY = {INVAL_INODE: 2, INVAL_ENTRY: 3, RESEND: 7} as const;
 
 /** Sizes of the structs, in bytes. */
 export const IN_HEADER_SIZE = 40;

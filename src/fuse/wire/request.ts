@@ -68,10 +68,8 @@ const SHAPES: Readonly<Record<OpcodeName, Shape>> = {
 	ACCESS: s(8),
 	CREATE: s(16, 1),
 	INTERRUPT: s(8),
-	BMAP: UNREAD,
 	DESTROY: s(0),
 	IOCTL: UNREAD,
-	POLL: UNREAD,
 	NOTIFY_REPLY: UNREAD,
 	BATCH_FORGET: s(8),
 	FALLOCATE: s(32, 0, 40),
@@ -79,13 +77,8 @@ const SHAPES: Readonly<Record<OpcodeName, Shape>> = {
 	RENAME2: s(16, 2),
 	LSEEK: s(24, 0, 40),
 	COPY_FILE_RANGE: s(56, 0, 40),
-	SETUPMAPPING: UNREAD,
-	REMOVEMAPPING: UNREAD,
-	SYNCFS: UNREAD,
 	// The kernel sends its placeholder "/" as the name of a file that has none.
 	TMPFILE: s(16, 1, 0, true),
-	STATX: UNREAD,
-	COPY_FILE_RANGE_64: UNREAD,
 };
 const BY_OPCODE: (Shape | undefined)[] = new Array<Shape | undefined>(OPCODE_LIMIT).fill(undefined);
 for (const [name, opcode] of Object.entries(OPCODE)) BY_OPCODE[opcode] = SHAPES[name as OpcodeName];

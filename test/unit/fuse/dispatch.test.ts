@@ -230,10 +230,11 @@ test('undo rolls back exactly what the reply granted', t => {
 	}
 });
 
-test('returns ENOSYS only for unimplemented opcodes', t => {
+test('never returns ENOSYS for a known opcode', t => {
 	const {send} = setUp({setxattr: () => Errno.ENOSYS});
 	t.is(send(goldenBytes('request-setxattr'))?.readInt32LE(4), Errno.EOPNOTSUPP);
-	t.is(send(message(OPCODE.STATX, Buffer.alloc(24)))?.readInt32LE(4), Errno.ENOSYS);
+	const STATX = 52;
+	t.throws(() => send(message(STATX, Buffer.alloc(24))), {message: 'opcode'});
 	t.is(send(message(OPCODE.IOCTL, Buffer.alloc(32)))?.readInt32LE(4), Errno.ENOTTY);
 });
 
