@@ -6,8 +6,8 @@ import {Errno, errnoName} from '../system/posix/errno.ts';
 import {O, openat, read, write} from '../system/posix/files.ts';
 import {FuseConnection, MNT, mount, MS, umount2, UMOUNT_NOFOLLOW} from '../system/posix/mount.ts';
 import {AT_FDCWD, cstring} from '../system/posix/libc.ts';
-import {negotiateInit, type InitOptions, type NegotiatedProtocol} from './wire/init.ts';
-import {OPCODE} from './wire/abi.ts';
+import {negotiateInit, type InitOptions} from './wire/init.ts';
+import {OPCODE, INIT_OUT_SIZE} from './wire/abi.ts';
 import {ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer} from './wire/request.ts';
 
@@ -103,26 +103,20 @@ const unescapeMountinfo = (field: string): string =>
  * Reads INIT and replies to it on the calling thread. Does not block, since mount(2) has queued the request.
  * @throws HekafsError HEKAFS_MOUNT_FAILED on an I/O error or an unsupported protocol version.
  */
-export const handshake = (fd: number, options: InitOptions): NegotiatedProtocol => {
+export const handshake = (fd: number, options: InitOptions): void => {
 	const request = new RequestBuffer(options.maxWrite);
 	const reply = new ReplyBuffer(4096);
 	const fail = (reason: string): never => {
 		throw new HekafsError('HEKAFS_MOUNT_FAILED', `the FUSE handshake failed: ${reason}`);
 	};
-	// A kernel with a newer major version sends INIT a second time.
-	for (let tries = 0; tries < 3; tries++) {
-		const length = read(fd, request.memory);
-		if (length < 0) return fail(`read: ${errnoName(length)}`);
-		if (request.parse(length) !== undefined || request.opcode !== OPCODE.INIT)
-			return fail('the first request was not INIT');
-		const {outcome, size} = negotiateInit(request, reply, options);
-		const replyLength = reply.finish(request.uniqueLow, request.uniqueHigh, size);
-		const written = write(fd, reply.memory, replyLength);
-		if (written < 0) return fail(`write: ${errnoName(written)}`);
-		if (outcome === 'too-old') return fail("the kernel's protocol version is older than 7.23");
-		if (outcome !== 'retry') return outcome;
-	}
-	return fail('no common protocol version');
+	const length = read(fd, request.memory);
+	if (length < 0) fail(`read: ${errnoName(length)}`);
+	if (request.parse(length) !== undefined || request.opcode !== OPCODE.INIT)
+		fail('the first request was not INIT');
+	if (!negotiateInit(request, reply, options))
+		fail("the kernel's protocol version is not 7.23 or a later 7.x");
+	const written = write(fd, reply.memory, reply.finish(request.uniqueLow, request.uniqueHigh, INIT_OUT_SIZE));
+	if (written < 0) fail(`write: ${errnoName(written)}`);
 };
 
 /** Aborts the connection and detaches the mount without waiting for requests. Safe to call while the process exits. */

@@ -45,42 +45,24 @@ export interface InitOptions {
 	readonly requestTimeoutS: number;
 }
 
-export interface NegotiatedProtocol {
-	readonly minor: number;
-	/** Bits 0 to 31 of the negotiated flags. */
-	readonly flags: number;
-	readonly flags2: number;
-}
-
-/** 'retry': the kernel has a newer major version and will send INIT again. 'too-old': its version is unsupported. */
-export type InitOutcome = NegotiatedProtocol | 'retry' | 'too-old';
-
 /**
- * Writes the payload of the reply to INIT.
+ * Writes the payload of the reply to INIT, which has INIT_OUT_SIZE bytes.
  * @param request A parsed INIT request.
- * @returns The result of the negotiation, and the payload's size in bytes.
+ * @returns false if the kernel's version of the protocol is unsupported.
  */
-export const negotiateInit = (
-	request: RequestBuffer,
-	reply: ReplyBuffer,
-	options: InitOptions,
-): {readonly outcome: InitOutcome; readonly size: number} => {
-	const major = request.uint32(40);
+export const negotiateInit = (request: RequestBuffer, reply: ReplyBuffer, options: InitOptions): boolean => {
 	const kernelMinor = request.uint32(44);
-	const out = reply.u32;
-	const base = OUT_HEADER_SIZE >>> 2;
-	out.fill(0, base, base + (INIT_OUT_SIZE >>> 2));
-	out[base] = FUSE_KERNEL_VERSION;
-	out[base + 1] = NEWEST_MINOR;
-	if (major > FUSE_KERNEL_VERSION) return {outcome: 'retry', size: INIT_OUT_SIZE};
-	if (major < FUSE_KERNEL_VERSION || kernelMinor < OLDEST_MINOR)
-		return {outcome: 'too-old', size: INIT_OUT_SIZE};
-	const minor = Math.min(kernelMinor, NEWEST_MINOR);
+	if (request.uint32(40) !== FUSE_KERNEL_VERSION || kernelMinor < OLDEST_MINOR) return false;
+
 	const flags = REQUESTED_FLAGS & request.uint32(52);
 	const extended = (flags & INIT.INIT_EXT) !== 0 && request.end >= 60;
 	const wanted2 = REQUESTED_FLAGS2 | (options.requestTimeoutS > 0 ? INIT2.REQUEST_TIMEOUT : 0);
 	const flags2 = extended ? wanted2 & request.uint32(56) : 0;
-	out[base + 1] = minor;
+	const out = reply.u32;
+	const base = OUT_HEADER_SIZE >>> 2;
+	out.fill(0, base, base + (INIT_OUT_SIZE >>> 2));
+	out[base] = FUSE_KERNEL_VERSION;
+	out[base + 1] = Math.min(kernelMinor, NEWEST_MINOR);
 	out[base + 2] = request.uint32(48);
 	out[base + 3] = flags;
 	out[base + 4] = MAX_BACKGROUND | (CONGESTION_THRESHOLD << 16);
@@ -90,5 +72,5 @@ export const negotiateInit = (
 	out[base + 7] = Math.max(1, options.maxWrite >>> 12);
 	out[base + 8] = flags2;
 	if ((flags2 & INIT2.REQUEST_TIMEOUT) !== 0) out[base + 10] = options.requestTimeoutS;
-	return {outcome: {minor, flags, flags2}, size: INIT_OUT_SIZE};
+	return true;
 };

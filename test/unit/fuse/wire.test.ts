@@ -3,7 +3,7 @@ import test from 'ava';
 import fc from 'fast-check';
 import {negotiateInit} from '../../../src/fuse/wire/init.ts';
 import {encodeInvalEntry, encodeInvalInode} from '../../../src/fuse/wire/notify.ts';
-import {OPCODE, OUT_HEADER_SIZE} from '../../../src/fuse/wire/abi.ts';
+import {OPCODE, OUT_HEADER_SIZE, INIT_OUT_SIZE} from '../../../src/fuse/wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from '../../../src/fuse/wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from '../../../src/fuse/wire/request.ts';
 import {encodeDevice} from '../../../src/fuse/dispatch.ts';
@@ -88,16 +88,12 @@ test('INIT requests exactly the supported capabilities', t => {
 	const request = load(goldenBytes('request-init'));
 	request.parse(goldenBytes('request-init').length);
 	const reply = new ReplyBuffer(4096);
-	const {outcome, size} = negotiateInit(request, reply, {
-		maxWrite: 262144,
-		requestTimeoutS: 0,
-	});
-	const length = reply.finish(request.uniqueLow, request.uniqueHigh, size);
+	t.true(negotiateInit(request, reply, {maxWrite: 262144, requestTimeoutS: 0}));
+	const length = reply.finish(request.uniqueLow, request.uniqueHigh, INIT_OUT_SIZE);
 	t.deepEqual(reply.memory.subarray(0, length), goldenBytes('reply-init'));
-	t.is(typeof outcome === 'string' ? outcome : outcome.minor, 41);
 });
 
-test('INIT adapts to an older minor version, retries a newer major, and rejects unsupported ones', t => {
+test('INIT adapts to an older minor version, and rejects unsupported ones', t => {
 	const negotiate = (major: number, minor: number, flags: number) => {
 		const bytes = goldenBytes('request-init');
 		bytes.writeUInt32LE(major, 40);
@@ -105,14 +101,16 @@ test('INIT adapts to an older minor version, retries a newer major, and rejects 
 		bytes.writeUInt32LE(flags, 52);
 		const request = load(bytes);
 		request.parse(bytes.length);
-		const options = {maxWrite: 4096, requestTimeoutS: 0};
-		return negotiateInit(request, new ReplyBuffer(4096), options).outcome;
+		const reply = new ReplyBuffer(4096);
+		if (!negotiateInit(request, reply, {maxWrite: 4096, requestTimeoutS: 0})) return 'unsupported';
+		const read = (offset: number): number => reply.memory.readUInt32LE(OUT_HEADER_SIZE + offset);
+		return {minor: read(4), flags: read(12), flags2: read(32)};
 	};
 	t.deepEqual(negotiate(7, 31, 1), {minor: 31, flags: 1, flags2: 0});
 	t.deepEqual(negotiate(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'never READDIRPLUS');
-	t.is(negotiate(8, 0, 1), 'retry');
-	t.is(negotiate(7, 22, 1), 'too-old');
-	t.is(negotiate(6, 0, 1), 'too-old');
+	t.is(negotiate(8, 0, 1), 'unsupported');
+	t.is(negotiate(7, 22, 1), 'unsupported');
+	t.is(negotiate(6, 0, 1), 'unsupported');
 });
 
 test('INIT requests a timeout only if one is wanted and the kernel supports it', t => {
