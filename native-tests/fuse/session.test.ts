@@ -171,7 +171,7 @@ test.serial('invalidation reaches the kernel', async t => {
 		t.true(session.notifier.invalAttributes(4));
 		t.is(await size('counter'), '2\n');
 		slots[SLOT.counter] = 3;
-		t.true(await session.notifier.invalInode(4, 0n, 0n));
+		t.true(await session.notifier.invalPages(4));
 		t.is((await run('cat', [`${mountpoint}/counter`])).stdout, 'xxx');
 		t.is(await size('appearing'), '');
 		slots[SLOT.appearing] = 1;

@@ -4,6 +4,7 @@
  * does, and do not throw.
  */
 import type {Errno} from '../system/posix/errno.ts';
+import {type StatfsReply} from './wire/reply.ts';
 
 /**
  * The calling process, from `fuse_in_header`. The object is reused for the next request, so copy any field that must
@@ -100,17 +101,6 @@ export interface DirSink {
 	 * @param at The record's byte offset, a multiple of 8.
 	 */
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean;
-}
-
-export interface StatfsReply {
-	readonly blocks: bigint;
-	readonly bfree: bigint;
-	readonly bavail: bigint;
-	readonly files: bigint;
-	readonly ffree: bigint;
-	readonly bsize: number;
-	readonly namelen: number;
-	readonly frsize: number;
 }
 
 /** A result of LOOKUP or READDIR: the request is parked and retried, like a wait for a lock. */

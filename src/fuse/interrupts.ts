@@ -6,7 +6,9 @@ import {readFileSync} from 'node:fs';
 import type {ControlBlock} from './control.ts';
 import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
+import {encodeErrorReply} from './wire/reply.ts';
 import {Errno} from '../system/posix/errno.ts';
+import {write} from '../system/posix/files.ts';
 
 /** Requests other than lock waits are interrupted only after this time, by which nearly all have finished. */
 const INTERRUPT_AFTER_MS = 1000;
@@ -49,6 +51,12 @@ const mayBeTerminating = (threadId: number): boolean => {
 
 /** Sends an error reply for a request that another thread may be running. */
 export type ErrorReplySender = (uniqueLow: number, uniqueHigh: number, error: Errno) => void;
+
+/** Creates an `ErrorReplySender` for a descriptor of /dev/fuse. */
+export const createErrorSender =
+	(fd: number): ErrorReplySender =>
+	(uniqueLow, uniqueHigh, error) =>
+		void write(fd, encodeErrorReply(uniqueLow, uniqueHigh, error));
 
 /** The tables in which an interrupted request can be found. */
 export interface InterruptContext {

@@ -28,18 +28,15 @@ export class Notifier {
 	 * @returns false if the kernel does not know the inode.
 	 */
 	invalAttributes(nodeid: number): boolean {
-		return !this.#closed && write(this.#fd, encodeInvalInode(nodeid, -1n, 0n)) > 0;
+		return !this.#closed && write(this.#fd, encodeInvalInode(nodeid, 'attributes')) > 0;
 	}
 
 	/**
 	 * Invalidates an inode's cached attributes and pages.
-	 * @param offset -1 for attributes only.
-	 * @param length 0 for the rest of the file.
 	 * @returns false if the kernel does not know the inode, or the notification was dropped.
 	 */
-	invalInode(nodeid: number, offset: bigint, length: bigint): Promise<boolean> {
-		if (offset < 0n) return Promise.resolve(this.invalAttributes(nodeid));
-		return this.#send(encodeInvalInode(nodeid, offset, length));
+	invalPages(nodeid: number): Promise<boolean> {
+		return this.#send(encodeInvalInode(nodeid, 'pages'));
 	}
 
 	/**
@@ -50,11 +47,6 @@ export class Notifier {
 		return this.#send(encodeInvalEntry(parent, name));
 	}
 
-	/** The number of notifications that are queued or being sent. */
-	get pending(): number {
-		return this.#queue.length;
-	}
-
 	/** Stops sending. Pending notifications resolve with false. */
 	close(): void {
 		this.#closed = true;
@@ -62,7 +54,7 @@ export class Notifier {
 	}
 
 	async #send(data: Uint8Array): Promise<boolean> {
-		if (this.#closed || this.pending >= MAX_PENDING) return false;
+		if (this.#closed || this.#queue.length >= MAX_PENDING) return false;
 		return new Promise(done => {
 			if (this.#queue.push({data, done}) === 1) void this.#sendAll();
 		});

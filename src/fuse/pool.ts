@@ -3,8 +3,7 @@ import {Worker} from 'node:worker_threads';
 import {describeError} from '../system/errors.ts';
 import type {ControlBlock} from './control.ts';
 import type {ErrorReplySender} from './interrupts.ts';
-import {releasePollerRole, type LockWaitBuffers} from './lock-waits.ts';
-import type {QueueBuffers} from './queue.ts';
+import {releasePollerRole} from './lock-waits.ts';
 import {releaseElectionRoles} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
 import {Errno} from '../system/posix/errno.ts';
@@ -17,17 +16,10 @@ const CRASH_RESET_MS = 60_000;
 const START_BACKOFF_MS = 1000;
 
 export interface WorkerPoolOptions {
-	readonly fd: number;
 	readonly workerModule: URL;
 	readonly workerData: unknown;
-	readonly minWorkers: number;
-	readonly maxWrite: number;
+	readonly context: Omit<WorkerContext, 'slot'>;
 	readonly control: ControlBlock;
-	readonly controlBuffer: SharedArrayBuffer;
-	readonly queue: QueueBuffers;
-	readonly lockWaits: LockWaitBuffers;
-	readonly election: SharedArrayBuffer;
-	readonly stats: SharedArrayBuffer;
 	readonly sendError: ErrorReplySender;
 	readonly onMessage: (message: unknown) => void;
 	readonly onProblem: (problem: string) => void;
@@ -83,19 +75,8 @@ export class WorkerPool {
 
 	/** Returns false if the thread could not be created. */
 	#startOne(slot: number): boolean {
-		const {fd, minWorkers, maxWrite, controlBuffer, queue, lockWaits, election, stats, control} =
-			this.#options;
-		const fuse: WorkerContext = {
-			fd,
-			slot,
-			minWorkers,
-			maxWrite,
-			control: controlBuffer,
-			queue,
-			lockWaits,
-			election,
-			stats,
-		};
+		const {context, control} = this.#options;
+		const fuse: WorkerContext = {...context, slot};
 		control.prepareSlot(slot);
 		let worker: Worker;
 		try {
@@ -125,13 +106,14 @@ export class WorkerPool {
 	}
 
 	#handleExit(slot: number, cause: unknown): void {
-		const {control, minWorkers, sendError} = this.#options;
+		const {context, control, sendError} = this.#options;
+		const {minWorkers} = context;
 		this.#workers.delete(slot);
 		if (this.#workers.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
-		releaseElectionRoles(this.#options.election, slot);
+		releaseElectionRoles(context.election, slot);
 		if (control.phase(slot) === 'retired') return;
 		const orphan = control.releaseSlot(slot);
-		releasePollerRole(this.#options.lockWaits, slot);
+		releasePollerRole(context.lockWaits, slot);
 		if (control.ended !== undefined) return;
 		if (orphan !== undefined && control.claimReply(orphan))
 			sendError(orphan.uniqueLow, orphan.uniqueHigh, Errno.EIO);

@@ -42,14 +42,6 @@ export const readRequestLimits = (): RequestLimits => ({
 	maxS: readSeconds('max_request_timeout'),
 });
 
-/**
- * Returns the timeout, in seconds, of a filesystem that requests none, such as the GlusterFS client; 0 if unlimited.
- */
-export const getDefaultTimeoutS = ({defaultS, maxS}: RequestLimits): number => {
-	const limits = [defaultS, maxS].filter(seconds => seconds > 0);
-	return limits.length === 0 ? 0 : Math.max(KERNEL_CHECK_INTERVAL_S, Math.min(...limits));
-};
-
 /** Returns the timeout to request in INIT, in seconds: the longest allowed, or 0 if the machine sets no limit. */
 export const chooseRequestTimeoutS = ({defaultS, maxS}: RequestLimits): number => {
 	if (defaultS === 0 && maxS === 0) return 0;

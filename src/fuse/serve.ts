@@ -3,13 +3,13 @@ import {parentPort, workerData} from 'node:worker_threads';
 import {ControlBlock} from './control.ts';
 import {hasFixedReply, Dispatcher, NO_REPLY, WOULD_BLOCK} from './dispatch.ts';
 import type {FilesystemOps} from './filesystem.ts';
-import {handleInterrupt, type InterruptContext} from './interrupts.ts';
+import {handleInterrupt, type InterruptContext, createErrorSender} from './interrupts.ts';
 import {type LockWaitBuffers, LockWaits} from './lock-waits.ts';
 import {wakeAllWorkers, ReaderElection} from './reader-election.ts';
 import {mustNotBeRefused, RequestQueue, type QueueBuffers, type DequeuedRequest} from './queue.ts';
 import {RequestStatsWriter} from './stats.ts';
-import {IN_HEADER_SIZE, OPCODE, opcodeName, OUT_HEADER_SIZE} from './wire/abi.ts';
-import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
+import {IN_HEADER_SIZE, OPCODE, opcodeName} from './wire/abi.ts';
+import {ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer, type ParseFailure} from './wire/request.ts';
 import {Errno, errnoName} from '../system/posix/errno.ts';
 import {read, write} from '../system/posix/files.ts';
@@ -40,6 +40,9 @@ export interface WorkerProblem {
 /** Called before an error is sent to the kernel, with the request's opcode, the negative errno and the caller's uid. */
 export type ErrorListener = (opcode: number, errno: number, uid: number) => void;
 
+const reportProblem = (problem: string): void =>
+	parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
+
 /** Each worker thread has its own instance of this module. */
 let thisThread: ServingThread | undefined;
 
@@ -55,9 +58,7 @@ export const beforeSlowCall = (): void => thisThread?.beforeSlowCall();
  */
 export const serve = (ops: FilesystemOps, onError?: ErrorListener): void => {
 	const {fuse} = workerData as {readonly fuse: WorkerContext};
-	const report = (problem: string): void =>
-		parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
-	thisThread = new ServingThread(fuse, ops, report, onError);
+	thisThread = new ServingThread(fuse, ops, onError);
 	thisThread.run();
 };
 
@@ -80,20 +81,13 @@ class ServingThread {
 	readonly #reply: ReplyBuffer;
 	readonly #dispatcher: Dispatcher;
 	readonly #interruptContext: InterruptContext;
-	readonly #report: (problem: string) => void;
 	readonly #onError: ErrorListener | undefined;
 	/** The queue's `dequeueCount` when it was last found full and stalled. */
 	#stalledAt = -1;
 
-	constructor(
-		context: WorkerContext,
-		ops: FilesystemOps,
-		report: (problem: string) => void,
-		onError?: ErrorListener,
-	) {
+	constructor(context: WorkerContext, ops: FilesystemOps, onError?: ErrorListener) {
 		this.#context = context;
 		this.#ops = ops;
-		this.#report = report;
 		this.#onError = onError;
 		this.#control = new ControlBlock(context.control);
 		this.#queue = new RequestQueue(context.queue);
@@ -103,15 +97,11 @@ class ServingThread {
 		this.#request = new RequestBuffer(context.maxWrite);
 		this.#reply = new ReplyBuffer(Math.max(context.maxWrite, MIN_REPLY_CAPACITY));
 		this.#dispatcher = new Dispatcher(ops, this.#request, this.#reply);
-		const errorReply = Buffer.alloc(OUT_HEADER_SIZE);
 		this.#interruptContext = {
 			control: this.#control,
 			queue: this.#queue,
 			parked: this.#lockWaits.parked,
-			sendError: (low, high, error) => {
-				encodeErrorReply(errorReply, low, high, error);
-				write(context.fd, errorReply);
-			},
+			sendError: createErrorSender(context.fd),
 		};
 	}
 
@@ -126,7 +116,7 @@ class ServingThread {
 		while (this.#election.becomeReader(() => control.retire(slot, minWorkers))) {
 			if (!control.beginReading()) continue;
 			const length = read(fd, this.#request.memory);
-			if (length >= 0) this.handle(length);
+			if (length >= 0) this.#handle(length);
 			const canContinue = length >= 0 || this.#handleReadError(length);
 			control.endWork();
 			if (!canContinue) break;
@@ -140,8 +130,8 @@ class ServingThread {
 		this.#election.beforeSlowCall();
 	}
 
-	/** Handles the message in the request buffer; never throws. Public for the tests. */
-	handle(length: number): void {
+	/** Handles the message in the request buffer; never throws. */
+	#handle(length: number): void {
 		const request = this.#request;
 		const control = this.#control;
 		const {slot} = this.#context;
@@ -156,7 +146,7 @@ class ServingThread {
 			return;
 		}
 		if (this.#isLocal()) {
-			this.#execute();
+			this.#deliver(this.#runOperation());
 			return;
 		}
 		if ((testsLock(request.opcode) && this.#queue.count > 0) || !control.leaveFree(slot)) {
@@ -173,13 +163,13 @@ class ServingThread {
 
 	#rejectMalformed(failure: ParseFailure, length: number): void {
 		if (length < IN_HEADER_SIZE) {
-			this.#report(`truncated request from the kernel: ${length} bytes`);
+			reportProblem(`truncated request from the kernel: ${length} bytes`);
 			return;
 		}
 		const opcode = this.#request.uint32(4);
-		if (failure !== 'opcode') this.#report(`malformed ${opcodeName(opcode)} from the kernel: ${failure}`);
+		if (failure !== 'opcode') reportProblem(`malformed ${opcodeName(opcode)} from the kernel: ${failure}`);
 		if (opcode === OPCODE.FORGET || opcode === OPCODE.BATCH_FORGET || opcode === OPCODE.INTERRUPT) return;
-		this.#sendReply(parseFailureToErrno(failure));
+		this.#sendReply(failure === 'opcode' ? Errno.ENOSYS : Errno.EINVAL);
 	}
 
 	#interrupt(): void {
@@ -197,11 +187,6 @@ class ServingThread {
 			this.#reportThrown(error);
 			return false;
 		}
-	}
-
-	/** Runs a local request and replies. */
-	#execute(): void {
-		this.#deliver(this.#runOperation());
 	}
 
 	/**
@@ -227,7 +212,7 @@ class ServingThread {
 		const {opcode} = this.#request;
 		this.#control.countRefused();
 		if (mustNotBeRefused(opcode))
-			this.#report(
+			reportProblem(
 				`the request queue is full: dropped a ${opcodeName(opcode)} request, which leaks its reference`,
 			);
 		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#sendReply(Errno.ETIMEDOUT);
@@ -348,7 +333,7 @@ class ServingThread {
 		if (result < 0) this.#onError?.(opcode, result, this.#dispatcher.caller.uid);
 		const written = write(this.#context.fd, this.#reply.memory, length);
 		if (written === Errno.EINVAL)
-			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);
+			reportProblem(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);
 		return written;
 	}
 
@@ -363,7 +348,7 @@ class ServingThread {
 
 	#reportThrown(error: unknown): void {
 		const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
-		this.#report(`${opcodeName(this.#request.opcode)} threw: ${text}`);
+		reportProblem(`${opcodeName(this.#request.opcode)} threw: ${text}`);
 	}
 
 	/**
@@ -377,12 +362,9 @@ class ServingThread {
 		if (error === Errno.ENODEV) this.#control.end('unmounted');
 		else if (error === Errno.ECONNABORTED) this.#control.end('aborted');
 		else {
-			this.#report(`cannot read requests from /dev/fuse: ${errnoName(error)}`);
+			reportProblem(`cannot read requests from /dev/fuse: ${errnoName(error)}`);
 			this.#control.end('failed');
 		}
 		return false;
 	}
 }
-
-const parseFailureToErrno = (failure: ParseFailure): Errno =>
-	failure === 'opcode' ? Errno.ENOSYS : Errno.EINVAL;

@@ -4,7 +4,7 @@ import {Errno} from '../system/posix/errno.ts';
 import {ControlBlock, SYNTHETIC_UNIQUE, type ReleasedHandle} from './control.ts';
 import {findRequestOffsets, type QueueBuffers, RequestQueue} from './queue.ts';
 import {type RequestLimits} from './request-limits.ts';
-import {IN_HEADER_SIZE, OPCODE, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
+import {IN_HEADER_SIZE, OPCODE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeResend} from './wire/notify.ts';
 import {encodeErrorReply} from './wire/reply.ts';
 
@@ -182,12 +182,10 @@ export const takeOverRequests = (
 	if (killed === undefined) return waiting;
 	if (send(encodeResend()) >= 0) return [];
 	const lockWaitIds = new Set(waiting.map(decodeUnique));
-	const message = Buffer.alloc(OUT_HEADER_SIZE);
 	const fail = (unique: bigint): void => {
 		if (lockWaitIds.has(unique)) return;
-		encodeErrorReply(message, Number(unique & 0xffff_ffffn) | 0, Number(unique >> 32n), Errno.EIO);
 		// Fails with ENOENT if no such request is outstanding.
-		send(message);
+		send(encodeErrorReply(Number(unique & 0xffff_ffffn) | 0, Number(unique >> 32n), Errno.EIO));
 	};
 	// A lock wait that was being retried may be arbitrarily old.
 	killed.last.forEach(fail);

@@ -19,7 +19,7 @@ import {
 	resolveMountpoint,
 	abortAndUnmount,
 } from './device.ts';
-import {type ErrorReplySender} from './interrupts.ts';
+import {createErrorSender} from './interrupts.ts';
 import {
 	type SessionHandover,
 	describeSessionLayout,
@@ -40,8 +40,7 @@ import {
 } from './request-limits.ts';
 import {sumStats, createStatsBuffer, type OpcodeStats, RequestStatsWriter} from './stats.ts';
 import {TICK_MS, Watchdog} from './watchdog.ts';
-import {type OpcodeName, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
-import {encodeErrorReply} from './wire/reply.ts';
+import {type OpcodeName, READ_BUFFER_SLACK} from './wire/abi.ts';
 
 export interface SessionOptions {
 	/**
@@ -194,24 +193,22 @@ export class Session {
 		control.isPaused = settings.left !== undefined;
 		computeDeadlines(settings).forEach((ms, opcode) => control.setDeadlineMs(opcode, ms));
 		const queue = (this.#queue = new RequestQueue(queueBuffers));
-		const message = Buffer.alloc(OUT_HEADER_SIZE);
-		const sendError: ErrorReplySender = (low, high, error) => {
-			encodeErrorReply(message, low, high, error);
-			write(fd, message);
-		};
+		const sendError = createErrorSender(fd);
 		const {workers, workerModule, workerData, onMessage, onProblem, maxWorkers} = settings;
 		const pool = (this.#pool = new WorkerPool({
-			fd,
 			workerModule,
 			workerData,
-			minWorkers: MIN_WORKERS,
-			maxWrite: MAX_WRITE,
+			context: {
+				fd,
+				minWorkers: MIN_WORKERS,
+				maxWrite: MAX_WRITE,
+				control: controlBuffer,
+				queue: queueBuffers,
+				lockWaits,
+				election,
+				stats,
+			},
 			control,
-			controlBuffer,
-			queue: queueBuffers,
-			lockWaits,
-			election,
-			stats,
 			sendError,
 			onMessage,
 			onProblem,
@@ -228,17 +225,7 @@ export class Session {
 			timeoutStats.count(opcode, Errno.ETIMEDOUT);
 			settings.onOverdue(opcode);
 		};
-		this.#watchdog = new Watchdog({
-			control,
-			queue,
-			parked,
-			workers,
-			maxWorkers,
-			sendError,
-			onOverdue,
-			grow,
-			starting,
-		});
+		this.#watchdog = new Watchdog({control, queue, parked, workers, sendError, onOverdue, grow, starting});
 		this.notifier = new Notifier(fd);
 		this.#tick();
 		this.#onExit = (): void => abortAndUnmount(settings.mountpoint, connection);

@@ -80,7 +80,6 @@ interface WatchdogOptions {
 	readonly parked: RequestQueue;
 	/** The most workers while no request hangs. */
 	readonly workers: number;
-	readonly maxWorkers: number;
 	readonly sendError: ErrorReplySender;
 	/** Called for each request that timed out. */
 	readonly onOverdue: (opcode: number) => void;
@@ -182,7 +181,7 @@ export class Watchdog {
 	 * @param previousTickMs The time of the previous tick.
 	 */
 	#resizePool(nowMs: number, previousTickMs: number): void {
-		const {control, queue, workers, maxWorkers} = this.#options;
+		const {control, queue, workers} = this.#options;
 		const {dequeueCount, oldestReadAtMs} = queue;
 		const hasBacklog = oldestReadAtMs !== undefined && ((oldestReadAtMs - previousTickMs) | 0) < 0;
 		const stalled = hasBacklog && dequeueCount === this.#dequeueCount;
@@ -193,7 +192,9 @@ export class Watchdog {
 		if (needed && this.#options.starting() === 0) {
 			const {live} = control;
 			const wanted = isContended ? workers : Math.min(workers, SOFT_WORKER_LIMIT);
-			const more = stalled ? Math.min(queue.count, live, maxWorkers - live) : Math.min(1, wanted - live);
+			const more = stalled
+				? Math.min(queue.count, live, control.maxWorkers - live)
+				: Math.min(1, wanted - live);
 			if (more > 0) this.#options.grow(more);
 		}
 		control.mayRetire = oldestReadAtMs === undefined && this.#mayShrink;

@@ -21,7 +21,8 @@ const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly f
 const control = new ControlBlock(fuse.control);
 const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
-const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
+const invalidateAttributes = (nodeid: number): number =>
+	write(fuse.fd, encodeInvalInode(nodeid, 'attributes'));
 const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
 const findInode = (ino: bigint): InodeFate | undefined =>
 	// Cast: overlay.ts sends the result of `OverlayOptions.findInode`.

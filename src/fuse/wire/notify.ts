@@ -9,15 +9,13 @@ const allocateMessage = (size: number, code: number): Buffer => {
 };
 
 /**
- * Encodes FUSE_NOTIFY_INVAL_INODE, which invalidates an inode's cached attributes and pages.
- * @param offset -1 for attributes only, which never blocks.
- * @param length 0 for the rest of the file.
+ * Encodes FUSE_NOTIFY_INVAL_INODE, which invalidates an inode's cached attributes.
+ * @param scope `pages` also drops all of its pages. Only then can sending the message block.
  */
-export const encodeInvalInode = (nodeid: number, offset: bigint, length: bigint): Buffer => {
+export const encodeInvalInode = (nodeid: number, scope: 'attributes' | 'pages'): Buffer => {
 	const message = allocateMessage(24, NOTIFY.INVAL_INODE);
 	message.writeBigUInt64LE(BigInt(nodeid), 16);
-	message.writeBigInt64LE(offset, 24);
-	message.writeBigInt64LE(length, 32);
+	message.writeBigInt64LE(scope === 'pages' ? 0n : -1n, 24);
 	return message;
 };
 

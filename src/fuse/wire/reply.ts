@@ -4,7 +4,8 @@ import {DIRENT_SIZE, ENTRY_OUT_SIZE, OUT_HEADER_SIZE, STATFS_OUT_SIZE} from './a
 /** The offset of the name in a getdents64(2) record (linux/dirent.h). */
 const RECORD_NAME = 19;
 
-export interface StatfsFields {
+/** struct fuse_kstatfs. */
+export interface StatfsReply {
 	readonly blocks: bigint;
 	readonly bfree: bigint;
 	readonly bavail: bigint;
@@ -83,7 +84,7 @@ export class ReplyBuffer {
 	}
 
 	/** Writes fuse_statfs_out, and returns the payload size. */
-	putStatfs(statfs: StatfsFields): number {
+	putStatfs(statfs: StatfsReply): number {
 		const {u32, u64} = this;
 		u32.fill(0, 4, (OUT_HEADER_SIZE + STATFS_OUT_SIZE) >>> 2);
 		u64[2] = statfs.blocks;
@@ -152,17 +153,12 @@ export const direntSize = (nameLength: number): number => (DIRENT_SIZE + nameLen
 /**
  * Encodes a complete error reply, for a request that another thread may be running.
  * @param error A negative errno.
- * @returns The size of the message.
  */
-export const encodeErrorReply = (
-	into: Buffer,
-	uniqueLow: number,
-	uniqueHigh: number,
-	error: number,
-): number => {
-	into.writeUInt32LE(OUT_HEADER_SIZE, 0);
-	into.writeInt32LE(error, 4);
-	into.writeInt32LE(uniqueLow, 8);
-	into.writeInt32LE(uniqueHigh, 12);
-	return OUT_HEADER_SIZE;
+export const encodeErrorReply = (uniqueLow: number, uniqueHigh: number, error: number): Buffer => {
+	const message = Buffer.allocUnsafe(OUT_HEADER_SIZE);
+	message.writeUInt32LE(OUT_HEADER_SIZE, 0);
+	message.writeInt32LE(error, 4);
+	message.writeInt32LE(uniqueLow, 8);
+	message.writeInt32LE(uniqueHigh, 12);
+	return message;
 };

@@ -1,5 +1,6 @@
 /** GETATTR, SETATTR, READLINK, STATFS and extended attributes on the backing filesystem. */
-import {type Caller, type FilesystemOps, type SetAttr, type StatfsReply} from '../../fuse/filesystem.ts';
+import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
+import {type StatfsReply} from '../../fuse/wire/reply.ts';
 import {
 	fchmodat,
 	fchownat,

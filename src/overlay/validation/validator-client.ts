@@ -252,7 +252,7 @@ export class ValidationDispatcher {
 				this.#validation.committed(message.fh);
 				removedFiles.endReplacement(message.nodeid);
 			}
-			const dropped = this.#notifier?.invalInode(message.nodeid, 0n, 0n) ?? Promise.resolve(false);
+			const dropped = this.#notifier?.invalPages(message.nodeid) ?? Promise.resolve(false);
 			void dropped.then(() => sendValidationReply(message.replyBuffer, true));
 		} else {
 			this.#validation.dropped(message.fh);

@@ -11,9 +11,9 @@ import {
 	type FilesystemOps,
 	type OpenReply,
 	type SetAttr,
-	type StatfsReply,
 } from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
+import {type StatfsReply} from '../../fuse/wire/reply.ts';
 import {formatReason} from '../../membership/reason.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {Errno} from '../../system/posix/errno.ts';

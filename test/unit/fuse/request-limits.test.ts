@@ -2,7 +2,6 @@ import test from 'ava';
 import {
 	getReplyLimitMs,
 	computeDeadlines,
-	getDefaultTimeoutS,
 	chooseRequestTimeoutS,
 	readRequestLimits,
 } from '../../../src/fuse/request-limits.ts';
@@ -11,27 +10,15 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 const NONE = {defaultS: 0, maxS: 0};
 
 test('requests no timeout and keeps the deadlines if the machine sets no limit', t => {
-	t.deepEqual(
-		[chooseRequestTimeoutS(NONE), getDefaultTimeoutS(NONE), getReplyLimitMs(NONE)],
-		[0, 0, Infinity],
-	);
+	t.deepEqual([chooseRequestTimeoutS(NONE), getReplyLimitMs(NONE)], [0, Infinity]);
 	const own = computeDeadlines({deadlineMs: 7000, deadlinesMs: {WRITE: 90_000}, requestLimits: NONE});
 	t.deepEqual([own[OPCODE.LOOKUP], own[OPCODE.WRITE], own[OPCODE.SETLKW]], [7000, 90_000, 0]);
 });
 
 test("overrides the default timeout, respects the maximum, and rounds up to the kernel's check interval", t => {
-	t.deepEqual(
-		[chooseRequestTimeoutS({defaultS: 5, maxS: 0}), getDefaultTimeoutS({defaultS: 5, maxS: 0})],
-		[65_535, 15],
-	);
-	t.deepEqual(
-		[chooseRequestTimeoutS({defaultS: 0, maxS: 60}), getDefaultTimeoutS({defaultS: 0, maxS: 60})],
-		[60, 60],
-	);
-	t.deepEqual(
-		[chooseRequestTimeoutS({defaultS: 20, maxS: 1e6}), getDefaultTimeoutS({defaultS: 20, maxS: 1e6})],
-		[65_535, 20],
-	);
+	t.is(chooseRequestTimeoutS({defaultS: 5, maxS: 0}), 65_535);
+	t.is(chooseRequestTimeoutS({defaultS: 0, maxS: 60}), 60);
+	t.is(chooseRequestTimeoutS({defaultS: 20, maxS: 1e6}), 65_535);
 	t.true(getReplyLimitMs({defaultS: 0, maxS: 1}) < 15_000);
 });
 

@@ -28,7 +28,6 @@ const setUp = (workers = 3, idle = 0) => {
 		queue,
 		parked,
 		workers,
-		maxWorkers: 8,
 		sendError,
 		onOverdue: opcode => timedOut.push(opcode),
 		grow: count => {

@@ -131,11 +131,9 @@ test('INIT requests a timeout only if one is wanted and the kernel supports it',
 });
 
 test('encodes notifications and error replies', t => {
-	t.deepEqual(encodeInvalInode(42, -1n, 0n), goldenBytes('notify-inval-inode'));
+	t.deepEqual(encodeInvalInode(42, 'attributes'), goldenBytes('notify-inval-inode'));
 	t.deepEqual(encodeInvalEntry(1, Buffer.from('abc')), goldenBytes('notify-inval-entry'));
-	const error = Buffer.alloc(16);
-	encodeErrorReply(error, 0x55667788, 0x11223344, -2);
-	t.deepEqual(error, goldenBytes('reply-error'));
+	t.deepEqual(encodeErrorReply(0x55667788, 0x11223344, -2), goldenBytes('reply-error'));
 });
 
 test('encodes device numbers as the kernel does', t => {
