@@ -11,10 +11,13 @@ const TIMEOUT_MS = 20_000;
  * Sends a message and blocks until the main thread passes its buffer to `sendResult`.
  * @returns The result, or -ENOTCONN after a timeout.
  */
-export const callMainThread = (send: (result: SharedArrayBuffer) => void): 0 | Errno => {
+export const callMainThread = (
+	send: (result: SharedArrayBuffer) => void,
+	timeoutMs = TIMEOUT_MS,
+): 0 | Errno => {
 	const shared = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)).fill(WAITING);
 	send(shared.buffer);
-	Atomics.wait(shared, 0, WAITING, TIMEOUT_MS);
+	Atomics.wait(shared, 0, WAITING, timeoutMs);
 	const result = Atomics.load(shared, 0);
 	// The cast is safe: only `sendResult` stores another value.
 	return result === WAITING ? Errno.ENOTCONN : (result as 0 | Errno);

@@ -8,6 +8,7 @@ import createDebug from 'debug';
 import {HekafsError} from '../system/errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
+import {type Notifier} from '../fuse/notifier.ts';
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type InodeFate} from '../store/history/find-inode.ts';
 import {type WritingHandles} from '../store/history/open-files.ts';
@@ -21,7 +22,7 @@ import {type Clock, pollUntil} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
-import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
+import {type Validation, handleValidationMessage} from './validation/validator-client.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
@@ -256,17 +257,6 @@ const LOCKS_MOVE_MS = 5000;
 const MODULE = new URL(`serving-thread${extname(import.meta.url)}`, import.meta.url);
 /** Path of the worker threads' module, whose code determines the layout of the shared tables. */
 export const OVERLAY_WORKER_PATH = fileURLToPath(MODULE);
-
-const isWorkerMessage = (message: unknown): message is WorkerMessage =>
-	typeof message === 'object' &&
-	message !== null &&
-	'kind' in message &&
-	(message.kind === 'control' ||
-		message.kind === 'lease' ||
-		message.kind === 'history' ||
-		message.kind === 'linked-write' ||
-		message.kind === 'find-inode' ||
-		message.kind === 'disconnected');
 
 interface OverlayParts {
 	readonly clock: Clock;
@@ -582,7 +572,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		historyFileLimitBytes: options.history?.fileLimitBytes,
 	};
 	let delivered = 0;
-	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
+	let notifier: Notifier | undefined = undefined;
 	const session = await mountSession({
 		left: handover?.session,
 		mountpoint,
@@ -593,30 +583,32 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onOverdue: opcode => tables.failures.record(opcode, Errno.ETIMEDOUT),
-		onMessage: message => {
-			if (isValidationMessage(message)) dispatcher?.dispatch(message);
-			else if (isWorkerMessage(message))
-				if (message.kind === 'control') onControl(message.command);
-				else if (message.kind === 'disconnected') onDisconnect?.();
-				else if (message.kind === 'history') {
-					delivered++;
-					options.history?.record(message.recorded);
-				} else if (message.kind === 'linked-write')
-					void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
-				else if (message.kind === 'find-inode')
-					void options
-						.findInode?.(message.ino)
-						.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
-						.then(fate => sendValue(message.reply, fate));
-				else
-					void onLeaseRequest?.(message.request).then(
-						result => message.result && sendResult(message.result, result),
-					);
+		onMessage: posted => {
+			// Cast: serving-thread.ts posts nothing else.
+			const message = posted as WorkerMessage;
+			if (message.kind === 'control') onControl(message.command);
+			else if (message.kind === 'disconnected') onDisconnect?.();
+			else if (message.kind === 'validation')
+				handleValidationMessage(options.validation!, notifier, message.message);
+			else if (message.kind === 'history') {
+				delivered++;
+				options.history?.record(message.recorded);
+			} else if (message.kind === 'linked-write')
+				void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
+			else if (message.kind === 'find-inode')
+				void options
+					.findInode?.(message.ino)
+					.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
+					.then(fate => sendValue(message.reply, fate));
+			else
+				void onLeaseRequest?.(message.request).then(
+					result => message.result && sendResult(message.result, result),
+				);
 		},
 		...(workers !== undefined && {workers}),
 		...(onProblem !== undefined && {onProblem}),
 	});
-	dispatcher?.setNotifier(session.notifier);
+	notifier = session.notifier;
 	const pin = VirtualPin.take(mountpoint, options.tasks);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (handover === undefined) await pin;

@@ -6,7 +6,6 @@ import {type InodeFate} from '../store/history/find-inode.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../system/posix/files.ts';
-import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
 import {callMainThread, fetchFromMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
@@ -54,9 +53,7 @@ serve(
 		isResent: () => control.isResent(fuse.slot),
 		beforeSlowCall,
 		mirrorDirectory: user.mirrorDirectory,
-		onValidation: user.validation
-			? (message: ValidationMessage) => parentPort?.postMessage(message)
-			: undefined,
+		onValidation: user.validation ? message => post({kind: 'validation', message}) : undefined,
 		history:
 			user.historyFileLimitBytes === undefined
 				? undefined

@@ -2,6 +2,7 @@
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
+import {type ValidationMessage} from './validation/validator-client.ts';
 import {type ValueReply} from './main-thread-call.ts';
 import {type OverlayBuffers} from './shared-state.ts';
 
@@ -32,6 +33,7 @@ export type WorkerMessage =
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
 	/** A client refers to a file that has lost its name. The worker waits for `sendValue`. */
 	| {readonly kind: 'find-inode'; readonly ino: bigint; readonly reply: ValueReply}
+	| {readonly kind: 'validation'; readonly message: ValidationMessage}
 	| {readonly kind: 'history'; readonly recorded: RecordedChanges}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

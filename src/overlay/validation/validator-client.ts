@@ -7,6 +7,7 @@ import {type Caller} from '../../fuse/filesystem.ts';
 import {type Notifier} from '../../fuse/notifier.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
+import {callMainThread, sendResult} from '../main-thread-call.ts';
 import {type FileCopy} from './read-content.ts';
 
 /** A file's new content, to be validated. */
@@ -38,7 +39,7 @@ export interface RemovalQuery {
 	readonly nodeid?: number | undefined;
 }
 
-/** A message from a worker to the main thread. The reply, if any, is stored in `replyBuffer`. */
+/** A message from a worker to the main thread. If it has a `replyBuffer`, the worker waits for `sendResult`. */
 export type ValidationMessage =
 	| {readonly kind: 'check'; readonly replyBuffer: SharedArrayBuffer; readonly request: ValidationRequest}
 	/** The new content was committed or rejected. Either way, the kernel's cache of the inode must be invalidated. */
@@ -76,25 +77,6 @@ export type ValidationMessage =
 			readonly removed: {readonly parent: number; readonly name: Uint8Array} | undefined;
 	  };
 
-const KINDS = new Set<unknown>([
-	'check',
-	'committed',
-	'refused',
-	'dropped',
-	'removed',
-	'created',
-	'take-removed',
-	'restored',
-] satisfies ValidationMessage['kind'][]);
-
-/** Distinguishes validation messages from other worker messages. */
-export const isValidationMessage = (message: unknown): message is ValidationMessage =>
-	typeof message === 'object' && message !== null && 'kind' in message && KINDS.has(message.kind);
-
-const WAITING = 0;
-const ACCEPTED = 1;
-const REFUSED = 2;
-
 /** The main thread enforces the validator timeout. This limit only applies if the main thread itself is stalled. */
 const REPLY_TIMEOUT_MS = 9000;
 /**
@@ -105,13 +87,6 @@ const INVALIDATE_TIMEOUT_MS = 1000;
 
 /** Size limit of a serialized `FileCopy`, with room for extended attributes. */
 const COPY_MAX_BYTES = CONTENT_MAX_BYTES + (1 << 20);
-
-/** Stores the result and wakes the waiting worker. Main thread only. */
-export const sendValidationReply = (replyBuffer: SharedArrayBuffer, accepted: boolean): void => {
-	const shared = new Int32Array(replyBuffer);
-	Atomics.store(shared, 0, accepted ? ACCEPTED : REFUSED);
-	Atomics.notify(shared, 0);
-};
 
 /** The worker's side of the protocol. */
 export class ValidatorClient {
@@ -129,19 +104,28 @@ export class ValidatorClient {
 	 * @returns 0 if accepted, -ECANCELED if rejected, or -ETIMEDOUT.
 	 */
 	check(request: ValidationRequest): 0 | Errno {
-		const result = this.#request(replyBuffer => ({kind: 'check', replyBuffer, request}), REPLY_TIMEOUT_MS);
-		return result === ACCEPTED ? 0 : result === REFUSED ? Errno.ECANCELED : Errno.ETIMEDOUT;
+		const result = callMainThread(
+			replyBuffer => this.#post({kind: 'check', replyBuffer, request}),
+			REPLY_TIMEOUT_MS,
+		);
+		return result === Errno.ENOTCONN ? Errno.ETIMEDOUT : result;
 	}
 
 	/** Reports a commit. Once this returns, readers see all of the new content, even if the main thread is slow. */
 	committed(nodeid: number, fh: number): void {
 		this.#invalidateAttributes(nodeid);
-		this.#request(replyBuffer => ({kind: 'committed', replyBuffer, nodeid, fh}), INVALIDATE_TIMEOUT_MS);
+		callMainThread(
+			replyBuffer => this.#post({kind: 'committed', replyBuffer, nodeid, fh}),
+			INVALIDATE_TIMEOUT_MS,
+		);
 	}
 
 	/** Makes the kernel drop rejected content, which a memory map leaves in the page cache. */
 	refused(nodeid: number, fh: number): void {
-		this.#request(replyBuffer => ({kind: 'refused', replyBuffer, nodeid, fh}), INVALIDATE_TIMEOUT_MS);
+		callMainThread(
+			replyBuffer => this.#post({kind: 'refused', replyBuffer, nodeid, fh}),
+			INVALIDATE_TIMEOUT_MS,
+		);
 	}
 
 	/**
@@ -158,8 +142,8 @@ export class ValidatorClient {
 	removed(key: string, requester: RequesterIds, copy: FileCopy): void {
 		const file = serialize(copy);
 		if (file.length <= COPY_MAX_BYTES)
-			this.#request(
-				replyBuffer => ({kind: 'removed', replyBuffer, key, requester, file}),
+			callMainThread(
+				replyBuffer => this.#post({kind: 'removed', replyBuffer, key, requester, file}),
 				INVALIDATE_TIMEOUT_MS,
 			);
 	}
@@ -173,25 +157,17 @@ export class ValidatorClient {
 	takeRemoved(query: RemovalQuery): FileCopy | undefined {
 		// Untouched memory costs nothing.
 		const into = new Uint8Array(new SharedArrayBuffer(COPY_MAX_BYTES));
-		const result = this.#request(
-			replyBuffer => ({kind: 'take-removed', replyBuffer, query, into}),
+		const result = callMainThread(
+			replyBuffer => this.#post({kind: 'take-removed', replyBuffer, query, into}),
 			REPLY_TIMEOUT_MS,
 		);
 		// The cast is safe: `removed` has serialized the value.
-		return result === ACCEPTED ? (deserialize(into) as FileCopy) : undefined;
+		return result === 0 ? (deserialize(into) as FileCopy) : undefined;
 	}
 
 	/** Calls `Validation.restored` without waiting. */
 	restored(path: Uint8Array, result: 0 | Errno): void {
 		this.#post({kind: 'restored', path: Uint8Array.from(path), result});
-	}
-
-	#request(message: (replyBuffer: SharedArrayBuffer) => ValidationMessage, waitMs: number): number {
-		const replyBuffer = new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT);
-		const shared = new Int32Array(replyBuffer);
-		this.#post(message(replyBuffer));
-		Atomics.wait(shared, 0, WAITING, waitMs);
-		return Atomics.load(shared, 0);
 	}
 }
 
@@ -216,48 +192,51 @@ export interface Validation {
 	restored(path: Uint8Array, result: 0 | Errno): void;
 }
 
-/** The main thread's side of the protocol. Passes content to the validators and invalidates the kernel's caches. */
-export class ValidationDispatcher {
-	readonly #validation: Validation;
-	#notifier: Notifier | undefined;
-
-	constructor(validation: Validation) {
-		this.#validation = validation;
-	}
-
-	/** Call once the filesystem is mounted. */
-	setNotifier(notifier: Notifier): void {
-		this.#notifier = notifier;
-	}
-
-	/** Handles a message from a worker. */
-	dispatch(message: ValidationMessage): void {
-		const {removedFiles} = this.#validation;
-		if (message.kind === 'check')
-			void this.#validation
+/**
+ * The main thread's side of the protocol. Passes content to the validators and invalidates the kernel's caches.
+ * @param notifier Undefined until the filesystem is mounted.
+ */
+export const handleValidationMessage = (
+	validation: Validation,
+	notifier: Notifier | undefined,
+	message: ValidationMessage,
+): void => {
+	const {removedFiles} = validation;
+	switch (message.kind) {
+		case 'check':
+			void validation
 				.check(message.request)
-				.then(accepted => sendValidationReply(message.replyBuffer, accepted));
-		else if (message.kind === 'removed') {
-			removedFiles.add(message.key, message.requester, message.file);
-			sendValidationReply(message.replyBuffer, true);
-		} else if (message.kind === 'created')
-			removedFiles.beginReplacement(message.key, message.requester, message.nodeid);
-		else if (message.kind === 'take-removed') {
-			const file = removedFiles.take(message.query);
-			message.into.set(file ?? []);
-			sendValidationReply(message.replyBuffer, file !== undefined);
-		} else if (message.kind === 'restored') this.#validation.restored(message.path, message.result);
-		else if (message.kind !== 'dropped') {
+				.then(isAccepted => sendResult(message.replyBuffer, isAccepted ? 0 : Errno.ECANCELED));
+			break;
+		case 'committed':
+		case 'refused':
 			if (message.kind === 'committed') {
-				this.#validation.committed(message.fh);
+				validation.committed(message.fh);
 				removedFiles.endReplacement(message.nodeid);
 			}
-			const dropped = this.#notifier?.invalPages(message.nodeid) ?? Promise.resolve(false);
-			void dropped.then(() => sendValidationReply(message.replyBuffer, true));
-		} else {
-			this.#validation.dropped(message.fh);
+			void Promise.resolve(notifier?.invalPages(message.nodeid)).then(() =>
+				sendResult(message.replyBuffer, 0),
+			);
+			break;
+		case 'dropped':
+			validation.dropped(message.fh);
 			if (message.removed !== undefined)
-				void this.#notifier?.invalEntry(message.removed.parent, message.removed.name);
+				void notifier?.invalEntry(message.removed.parent, message.removed.name);
+			break;
+		case 'removed':
+			removedFiles.add(message.key, message.requester, message.file);
+			sendResult(message.replyBuffer, 0);
+			break;
+		case 'created':
+			removedFiles.beginReplacement(message.key, message.requester, message.nodeid);
+			break;
+		case 'take-removed': {
+			const file = removedFiles.take(message.query);
+			message.into.set(file ?? []);
+			sendResult(message.replyBuffer, file === undefined ? Errno.ENOENT : 0);
+			break;
 		}
+		case 'restored':
+			validation.restored(message.path, message.result);
 	}
-}
+};

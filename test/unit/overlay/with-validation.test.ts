@@ -2,7 +2,6 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps, type SetAttr} from '../../../src/fuse/filesystem.ts';
 import {
-	sendValidationReply,
 	ValidatorClient,
 	type ValidationRequest,
 	type ValidationMessage,
@@ -26,6 +25,7 @@ import {
 	StagingTable,
 } from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
+import {sendResult} from '../../../src/overlay/main-thread-call.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
@@ -142,9 +142,12 @@ class SingleFileBacking {
 	}
 
 	#reply(message: ValidationMessage): void {
-		if (message.kind === 'take-removed') sendValidationReply(message.replyBuffer, false);
+		if (message.kind === 'take-removed') sendResult(message.replyBuffer, Errno.ENOENT);
 		else if ('replyBuffer' in message)
-			sendValidationReply(message.replyBuffer, message.kind !== 'check' || this.#accepts(message.request));
+			sendResult(
+				message.replyBuffer,
+				message.kind !== 'check' || this.#accepts(message.request) ? 0 : Errno.ECANCELED,
+			);
 	}
 
 	#accepts({content}: ValidationRequest): boolean {
