@@ -1,6 +1,7 @@
 /**
  * The main thread's interface to the overlay: mounts it, switches generations, publishes sentinels and unmounts it.
  */
+import {setImmediate} from 'node:timers/promises';
 import {readFileSync} from 'node:fs';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -113,53 +114,6 @@ const computeHandleLimit = (): number =>
 
 /** Invalidations per event loop iteration. */
 const BATCH_SIZE = 256;
-
-/**
- * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
- * background.
- */
-class AttributeInvalidator {
-	readonly #listInodes: () => Generator<number>;
-	readonly #invalidate: (nodeid: number) => void;
-	#pending: Generator<number> | undefined;
-
-	/** @param invalidate Invalidates one inode. Must not block. */
-	constructor(listInodes: () => Generator<number>, invalidate: (nodeid: number) => void) {
-		this.#listInodes = listInodes;
-		this.#invalidate = invalidate;
-	}
-
-	/** Starts or restarts from the first inode. */
-	start(): void {
-		const running = this.#pending !== undefined;
-		this.#pending = this.#listInodes();
-		this.#runBatch();
-		if (!running) this.#scheduleBatch();
-	}
-
-	stop(): void {
-		this.#pending = undefined;
-	}
-
-	/** Yields to the event loop between batches. */
-	#scheduleBatch(): void {
-		setImmediate(() => {
-			this.#runBatch();
-			if (this.#pending !== undefined) this.#scheduleBatch();
-		});
-	}
-
-	#runBatch(): void {
-		for (let i = 0; i < BATCH_SIZE; i++) {
-			const next = this.#pending?.next();
-			if (next === undefined || next.done === true) {
-				this.#pending = undefined;
-				return;
-			}
-			this.#invalidate(next.value);
-		}
-	}
-}
 
 /** A mounted overlay, as seen from the main thread. */
 export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable {
@@ -301,7 +255,8 @@ class MountedOverlay implements Overlay {
 	readonly #clock: Clock;
 	#usedAtMs: number;
 	readonly #spareThread: SpareRootThread;
-	readonly #invalidator: AttributeInvalidator;
+	/** Identifies the latest run of `#invalidateAttributes`. */
+	#invalidation = 0;
 
 	constructor(parts: OverlayParts) {
 		const {session, pin} = parts;
@@ -327,10 +282,6 @@ class MountedOverlay implements Overlay {
 		this.#deadlineMs = parts.deadlineMs;
 		this.#holdMaxMs = parts.holdMaxMs;
 		this.#countDelivered = parts.countDelivered;
-		this.#invalidator = new AttributeInvalidator(
-			() => this.#tables.inodes.nodeids(),
-			nodeid => session.notifier.invalAttributes(nodeid),
-		);
 		this.#onProblem = parts.onProblem ?? (() => undefined);
 	}
 
@@ -353,7 +304,21 @@ class MountedOverlay implements Overlay {
 		this.#current = next;
 		await next.becomeCurrent(Math.min(this.#deadlineMs, LOCKS_MOVE_MS));
 		before?.supersede();
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
+	}
+
+	/**
+	 * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
+	 * background. Ends an earlier run.
+	 */
+	async #invalidateAttributes(): Promise<void> {
+		const run = ++this.#invalidation;
+		let count = 0;
+		for (const nodeid of this.#tables.inodes.nodeids()) {
+			this.#session.notifier.invalAttributes(nodeid);
+			if (++count % BATCH_SIZE === 0) await setImmediate();
+			if (run !== this.#invalidation) return;
+		}
 	}
 
 	async ensureLocks(condition: LockCondition): Promise<boolean> {
@@ -364,7 +329,7 @@ class MountedOverlay implements Overlay {
 		if (mirrorSerial(this.#root.generation) !== 0) return;
 		debug('serving reads from the mirror');
 		this.#root.switchToMirror(mirrorGeneration(++this.#mirrorSerial), rootAttributes);
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	serveMount(): void {
@@ -372,7 +337,7 @@ class MountedOverlay implements Overlay {
 		if (mirrorSerial(this.#root.generation) !== 0)
 			if (this.#current === undefined) this.#root.detach();
 			else this.#root.restoreMount(this.#current.generation, false);
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	get mountRespondedMsAgo(): number | undefined {
@@ -387,7 +352,7 @@ class MountedOverlay implements Overlay {
 		this.#root.detach();
 		this.#current?.supersede();
 		this.#current = undefined;
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	publish(texts: Readonly<Record<string, string>>): void {
@@ -512,7 +477,7 @@ class MountedOverlay implements Overlay {
 	}
 
 	async unmount(): Promise<void> {
-		this.#invalidator.stop();
+		this.#invalidation++;
 		this.#spareThread.drop();
 		// On a mount that was taken over but never served, the pin's open(2) is still waiting for a reply.
 		this.resume();
