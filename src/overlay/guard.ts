@@ -50,8 +50,6 @@ const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV, ENODATA} = Errn
 /** Errors from a dying mount. EXDEV occurs because its files are on a different device than the current root. */
 const LOST = new Set<unknown>([ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV]);
 
-const isFailure = (result: unknown): boolean => isErrno(result);
-
 /** Whether a result is an error that a dying or replaced mount can return. */
 export const isLost = (result: unknown): boolean => LOST.has(result);
 
@@ -137,24 +135,15 @@ export class Guard {
 	/** As in `GuardOptions`, but false for staged changes, whose log records which ones were applied. */
 	readonly isResent: () => boolean;
 
-	constructor({
-		gate,
-		root,
-		waitMs,
-		isAnswered,
-		isResent,
-		onDisconnect,
-		beforeSlowCall,
-		announce,
-	}: GuardOptions) {
-		this.#gate = gate;
-		this.#root = root;
-		this.waitMs = waitMs;
-		this.isAnswered = isAnswered ?? (() => false);
-		this.isResent = () => !this.isCompleting && isResent?.() === true;
-		this.#onDisconnect = onDisconnect ?? (() => undefined);
-		this.#beforeSlowCall = beforeSlowCall;
-		this.#announce = announce ?? (() => 0);
+	constructor(options: GuardOptions) {
+		this.#gate = options.gate;
+		this.#root = options.root;
+		this.waitMs = options.waitMs;
+		this.isAnswered = options.isAnswered ?? (() => false);
+		this.isResent = () => !this.isCompleting && options.isResent?.() === true;
+		this.#onDisconnect = options.onDisconnect ?? (() => undefined);
+		this.#beforeSlowCall = options.beforeSlowCall;
+		this.#announce = options.announce ?? (() => 0);
 	}
 
 	/** Whether a mutation would be refused at once. */
@@ -230,7 +219,7 @@ export class Guard {
 			} finally {
 				this.#gate.exit();
 			}
-			if (!isFailure(result)) this.#root.restoreMount(generation);
+			if (!isErrno(result)) this.#root.restoreMount(generation);
 			if (isAttempted && (inspect === undefined || !isLost(result))) return result;
 			// The servers disconnect a frozen node, and a retry would overwrite the changes made since (GLUSTER.md G48).
 			if (isAttempted && this.#gate.lapses !== lapses) return result;
@@ -351,7 +340,7 @@ export class Guard {
 	sync<T>(run: (generation: number) => T): T | Errno {
 		return this.read(generation => {
 			const result = run(generation);
-			if (!isFailure(result)) this.#root.restoreMount(generation);
+			if (!isErrno(result)) this.#root.restoreMount(generation);
 			return result;
 		});
 	}

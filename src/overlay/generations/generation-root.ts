@@ -7,7 +7,7 @@ import {Worker} from 'node:worker_threads';
 import {HekafsError} from '../../system/errors.ts';
 import {errnoName} from '../../system/posix/errno.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
-import {realClock, unrefClock, withTimeout} from '../../system/util/wait.ts';
+import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	REQUEST_COUNTERS,
@@ -81,24 +81,16 @@ export class GenerationRoot {
 	readonly #worker: Worker;
 	readonly #stop: Int32Array;
 	readonly #root: CurrentRoot;
-	readonly #heldFrom: number;
-	readonly #client: number;
+	readonly #options: GenerationRootOptions;
 
-	private constructor(
-		options: GenerationRootOptions,
-		worker: Worker,
-		stop: Int32Array,
-		opened: OpenedMessage,
-		root: CurrentRoot,
-	) {
+	private constructor(options: GenerationRootOptions, opened: OpenedMessage, root: CurrentRoot) {
 		this.generation = options.generation;
+		this.#options = options;
 		this.#opened = opened;
-		this.#worker = worker;
-		this.#stop = stop;
+		this.#worker = options.thread.worker;
+		this.#stop = new Int32Array(options.thread.stop);
 		this.#root = root;
-		this.#heldFrom = options.heldFrom;
-		this.#client = options.mounted.clientPid ?? 0;
-		worker.on('message', (message: RootMessage) => {
+		this.#worker.on('message', (message: RootMessage) => {
 			if (message.kind === 'lock lost')
 				options.onProblem(
 					`lost a lock on ${message.path}: the holder's next call on the file fails with EBADFD`,
@@ -123,7 +115,7 @@ export class GenerationRoot {
 		if (message.kind === 'opened') {
 			// A thread that hangs on a dead mount must not keep the process alive.
 			worker.unref();
-			return new GenerationRoot(options, worker, new Int32Array(stop), message, root);
+			return new GenerationRoot(options, message, root);
 		}
 		const reason = message.kind === 'failed' ? errnoName(message.errno) : message.kind;
 		throw new HekafsError('HEKAFS_MOUNT_LOST', `cannot open ${mounted.path}: ${reason}`);
@@ -133,7 +125,8 @@ export class GenerationRoot {
 	async becomeCurrent(timeoutMs: number): Promise<void> {
 		const moved = this.#waitForMessage('locks moved', timeoutMs);
 		const {attributes, isFuse} = this.#opened;
-		this.#root.attach(this.generation, attributes, isFuse, {heldFrom: this.#heldFrom, client: this.#client});
+		const {heldFrom, mounted} = this.#options;
+		this.#root.attach(this.generation, attributes, isFuse, {heldFrom, client: mounted.clientPid ?? 0});
 		this.#root.wake();
 		await moved;
 	}
@@ -186,22 +179,17 @@ export class GenerationRoot {
 }
 
 const waitForOpenResult = async (worker: Worker, path: string, timeoutMs: number): Promise<RootMessage> => {
-	let cancelTimer = (): void => undefined;
-	try {
-		return await new Promise<RootMessage>((resolve, reject) => {
-			worker.on('message', (message: RootMessage) => {
-				if (message.kind !== 'ready') resolve(message);
-			});
-			worker.once('error', reject);
-			cancelTimer = realClock.after(timeoutMs, () => {
-				// A thread that hangs in open(2) cannot be terminated.
-				worker.unref();
-				reject(new HekafsError('HEKAFS_TIMEOUT', `opening ${path} timed out after ${timeoutMs} ms`));
-			});
+	const reply = new Promise<RootMessage>((resolve, reject) => {
+		worker.on('message', (message: RootMessage) => {
+			if (message.kind !== 'ready') resolve(message);
 		});
-	} finally {
-		cancelTimer();
-	}
+		worker.once('error', reject);
+	});
+	return withTimeout(reply, timeoutMs, () => {
+		// A thread that hangs in open(2) cannot be terminated.
+		worker.unref();
+		throw new HekafsError('HEKAFS_TIMEOUT', `opening ${path} timed out after ${timeoutMs} ms`);
+	});
 };
 
 /** Exceeds the time from `prestart` on all nodes to the new mount, even on busy machines. */

@@ -13,6 +13,7 @@ import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {reopen, procFdPath, readNames} from '../../system/posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
+import {type ThreadContext} from '../context.ts';
 
 /**
  * Maximum number of entries that a rename may move while validators exist. A larger tree yields EXDEV, so mv(1) copies
@@ -96,15 +97,7 @@ export class ContentReader {
 	readonly #resolver: InodeResolver;
 	readonly #reopener: HandleReopener;
 
-	constructor({
-		guard,
-		resolver,
-		reopener,
-	}: {
-		guard: Guard;
-		resolver: InodeResolver;
-		reopener: HandleReopener;
-	}) {
+	constructor({guard, resolver, reopener}: Pick<ThreadContext, 'guard' | 'resolver' | 'reopener'>) {
 		this.#guard = guard;
 		this.#resolver = resolver;
 		this.#reopener = reopener;
@@ -146,26 +139,23 @@ export class ContentReader {
 	readTree(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#resolver.inDirectory(parent, generation, directory => {
-				const found: FoundFile[] = [];
-				const walk = new TreeReader(this.#resolver, wanted, found);
-				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
-				return isErrno(result) ? result : found;
+				const walk = new TreeReader(this.#resolver, wanted);
+				return walk.enter(directory, name, Buffer.alloc(0), 0) || walk.found;
 			}),
 		);
 	}
 }
 
 class TreeReader {
+	readonly found: FoundFile[] = [];
 	readonly #resolver: InodeResolver;
 	readonly #wanted: (suffix: Buffer) => boolean;
-	readonly #found: FoundFile[];
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	#entries = 0;
 
-	constructor(resolver: InodeResolver, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+	constructor(resolver: InodeResolver, wanted: (suffix: Buffer) => boolean) {
 		this.#resolver = resolver;
 		this.#wanted = wanted;
-		this.#found = found;
 	}
 
 	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): 0 | Errno {
@@ -185,7 +175,7 @@ class TreeReader {
 		if (type === S_IFREG && this.#wanted(suffix)) {
 			const content = reopenAndRead(fd);
 			if (isErrno(content)) return content;
-			this.#found.push({suffix, content});
+			this.found.push({suffix, content});
 		}
 		return type === S_IFDIR ? this.#children(fd, suffix, depth) : 0;
 	}

@@ -167,8 +167,6 @@ export interface ValidationParts {
 /** FALLOC_FL_KEEP_SIZE only reserves space, which staged content does not need. */
 const KEEP_SIZE = 1;
 
-const isFailure = (result: unknown): boolean => isErrno(result);
-
 const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
 	const {staging, stagedWrites, guard} = parts;
 
@@ -378,7 +376,7 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 			const checked = size === undefined ? 0 : validateTruncate(caller, nodeid, size);
 			if (isErrno(checked)) return checked;
 			const result = ops.setattr(caller, nodeid, change);
-			if (!isFailure(result)) recordMetadata(nodeid, change);
+			if (!isErrno(result)) recordMetadata(nodeid, change);
 			return uncachedIfStaged(nodeid, result);
 		},
 	};

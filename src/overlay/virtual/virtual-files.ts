@@ -180,20 +180,12 @@ export interface VirtualParts {
 
 /** Implements the FUSE operations on the virtual directory and the sentinels. Failures are negative errnos. */
 export class VirtualFiles {
-	readonly #statusBuffer: StatusBuffer;
-	readonly #failures: FailedCalls;
-	readonly #handles: HandleTable;
-	readonly #guard: Guard;
-	readonly #onControl: (command: ControlFileCommand) => void;
+	readonly #parts: VirtualParts;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	readonly #startedMs = Date.now();
 
-	constructor({statusBuffer, failures, handles, guard, onControl}: VirtualParts) {
-		this.#statusBuffer = statusBuffer;
-		this.#failures = failures;
-		this.#handles = handles;
-		this.#guard = guard;
-		this.#onControl = onControl;
+	constructor(parts: VirtualParts) {
+		this.#parts = parts;
 	}
 
 	/** Returns the virtual directory as an entry of the root. */
@@ -234,13 +226,13 @@ export class VirtualFiles {
 		// Root passes the kernel's permission check, so the access mode is enforced here.
 		if (writing !== (nodeid === CONTROL_NODEID)) return EACCES;
 		const text = this.#readText(nodeid);
-		const fh = this.#handles.openText(nodeid, flags, text);
+		const fh = this.#parts.handles.openText(nodeid, flags, text);
 		return fh === 0 ? ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
 	}
 
 	/** Reads from the handle's snapshot and returns the number of bytes. */
 	read(nodeid: number, fh: number, offset: bigint, into: Buffer): number {
-		const count = this.#handles.readText(fh, Number(offset), into);
+		const count = this.#parts.handles.readText(fh, Number(offset), into);
 		// Without a snapshot, the text may change between two reads.
 		if (count === undefined) return this.#readText(nodeid).subarray(Number(offset)).copy(into);
 		return count < 0 ? EBADF : count;
@@ -255,14 +247,14 @@ export class VirtualFiles {
 		if (caller.uid !== 0) return EPERM;
 		const command = data.length <= CONTROL_MAX_BYTES ? data.toString('latin1').trim() : '';
 		if (!isControlCommand(command)) return EINVAL;
-		this.#onControl(command);
+		this.#parts.onControl(command);
 		return data.length;
 	}
 
 	/** Opens the virtual directory. Returns -ENFILE if the handle table is full. */
 	opendir(nodeid: number): OpenReply | Errno {
 		if (nodeid !== VIRTUAL_DIRECTORY_NODEID) return Errno.ENOTDIR;
-		const fh = this.#handles.openText(nodeid, 0, Buffer.alloc(0));
+		const fh = this.#parts.handles.openText(nodeid, 0, Buffer.alloc(0));
 		return fh === 0 ? ENFILE : {fh, openFlags: 0};
 	}
 
@@ -287,18 +279,18 @@ export class VirtualFiles {
 
 	/** Closes a file or directory handle. */
 	release(fh: number): void {
-		this.#handles.close(fh);
+		this.#parts.handles.close(fh);
 	}
 
 	#readText(nodeid: number): Buffer {
-		const {text} = this.#statusBuffer.read(sentinelIndex(nodeid));
+		const {text} = this.#parts.statusBuffer.read(sentinelIndex(nodeid));
 		return REASON_NODEIDS.has(nodeid) ? this.#completeReasons(text) : text;
 	}
 
 	/** Adds the reason that the main thread has yet to publish, or cannot because it is blocked. */
 	#completeReasons(published: Buffer): Buffer {
-		if (published.length === 0 && this.#guard.view().state !== 'open') return UNCONFIRMED_REASON;
-		const failure = this.#failures.recent;
+		if (published.length === 0 && this.#parts.guard.view().state !== 'open') return UNCONFIRMED_REASON;
+		const failure = this.#parts.failures.recent;
 		if (failure === undefined) return published;
 		const line = Buffer.from(`${formatReason(reasonFor.callsFailing(failure))}\n`);
 		return published.includes(line) ? published : Buffer.concat([published, line]);
@@ -306,8 +298,8 @@ export class VirtualFiles {
 
 	#exists(nodeid: number): boolean {
 		if (nodeid === VIRTUAL_DIRECTORY_NODEID) return true;
-		const gate = this.#guard.view();
-		const degraded = gate.degraded || this.#failures.recent !== undefined;
+		const gate = this.#parts.guard.view();
+		const degraded = gate.degraded || this.#parts.failures.recent !== undefined;
 		return sentinelRow(nodeid)?.exists({...gate, degraded}) ?? false;
 	}
 
@@ -322,7 +314,7 @@ export class VirtualFiles {
 	#attributes(nodeid: number): Attributes {
 		const row = sentinelRow(nodeid);
 		const index = sentinelIndex(nodeid);
-		const text = row === undefined ? undefined : this.#statusBuffer.describe(index);
+		const text = row === undefined ? undefined : this.#parts.statusBuffer.describe(index);
 		const published = nodeid === CONTROL_NODEID ? 0 : (text?.length ?? 0);
 		const length = REASON_NODEIDS.has(nodeid) ? this.#readText(nodeid).length : published;
 		const changedMs = text !== undefined && text.changedMs !== 0 ? text.changedMs : this.#startedMs;
