@@ -2,6 +2,7 @@
  * The operations on `/etc/hekafs/.hekafs/` and its files. They are answered from memory and never wait for the backing
  * filesystem (invariant P5).
  */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {
 	type Attributes,
 	type AttrReply,
@@ -69,6 +70,15 @@ const NO_SPACE: StatfsReply = {
 	frsize: 4096,
 };
 
+/** Wraps an operation that has the same result for every virtual inode. */
+const ifVirtual =
+	<const R, A extends readonly unknown[], T>(
+		result: R,
+		operation: (caller: Caller, nodeid: number, ...rest: A) => T,
+	) =>
+	(caller: Caller, nodeid: number, ...rest: A): R | T =>
+		isVirtualInode(nodeid) ? result : operation(caller, nodeid, ...rest);
+
 /** Stage that serves requests for virtual inodes and forwards all others. */
 export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): FilesystemOps => ({
 	...backing,
@@ -84,14 +94,11 @@ const nameHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		if (isGlusterMetaName(parent, name)) return ENOENT;
 		return isVirtualInode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
 	},
-	symlink: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? EPERM : backing.symlink(caller, parent, ...rest),
-	mknod: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? EPERM : backing.mknod(caller, parent, ...rest),
-	mkdir: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? EPERM : backing.mkdir(caller, parent, ...rest),
-	unlink: (caller, parent, name) => (isVirtualInode(parent) ? EPERM : backing.unlink(caller, parent, name)),
-	rmdir: (caller, parent, name) => (isVirtualInode(parent) ? EPERM : backing.rmdir(caller, parent, name)),
+	symlink: ifVirtual(EPERM, backing.symlink),
+	mknod: ifVirtual(EPERM, backing.mknod),
+	mkdir: ifVirtual(EPERM, backing.mkdir),
+	unlink: ifVirtual(EPERM, backing.unlink),
+	rmdir: ifVirtual(EPERM, backing.rmdir),
 	rename: (caller, parent, name, newParent, ...rest) =>
 		isVirtualInode(parent) || isVirtualInode(newParent)
 			? EPERM
@@ -100,10 +107,8 @@ const nameHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		isVirtualInode(nodeid) || isVirtualInode(newParent)
 			? EPERM
 			: backing.link(caller, nodeid, newParent, newName),
-	create: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? EPERM : backing.create(caller, parent, ...rest),
-	tmpfile: (caller, parent, ...rest) =>
-		isVirtualInode(parent) ? EPERM : backing.tmpfile(caller, parent, ...rest),
+	create: ifVirtual(EPERM, backing.create),
+	tmpfile: ifVirtual(EPERM, backing.tmpfile),
 });
 
 const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
@@ -111,8 +116,7 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		isVirtualInode(nodeid) ? virtual.getattr(nodeid) : backing.getattr(caller, nodeid, fh),
 	setattr: (caller, nodeid, change) =>
 		isVirtualInode(nodeid) ? virtual.setattr(nodeid, change) : backing.setattr(caller, nodeid, change),
-	readlink: (caller, nodeid, into) =>
-		isVirtualInode(nodeid) ? EINVAL : backing.readlink(caller, nodeid, into),
+	readlink: ifVirtual(EINVAL, backing.readlink),
 	open: (caller, nodeid, flags, ...rest) =>
 		isVirtualInode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
 	read: (caller, nodeid, fh, offset, flags, into) =>
@@ -123,14 +127,12 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		isVirtualInode(nodeid)
 			? virtual.write(caller, nodeid, data)
 			: backing.write(caller, nodeid, fh, offset, flags, data, ...rest),
-	flush: (caller, nodeid, fh, owner) =>
-		isVirtualInode(nodeid) ? 0 : backing.flush(caller, nodeid, fh, owner),
+	flush: ifVirtual(0, backing.flush),
 	release(caller, nodeid, fh, flockOwner) {
 		if (isVirtualInode(nodeid)) virtual.release(fh);
 		else backing.release(caller, nodeid, fh, flockOwner);
 	},
-	fsync: (caller, nodeid, fh, dataOnly) =>
-		isVirtualInode(nodeid) ? 0 : backing.fsync(caller, nodeid, fh, dataOnly),
+	fsync: ifVirtual(0, backing.fsync),
 	opendir: (caller, nodeid, flags) =>
 		isVirtualInode(nodeid) ? virtual.opendir(nodeid) : backing.opendir(caller, nodeid, flags),
 	readdir: (caller, nodeid, fh, offset, sink) =>
@@ -141,32 +143,24 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 		if (isVirtualInode(nodeid)) virtual.release(fh);
 		else backing.releasedir(caller, nodeid, fh);
 	},
-	fsyncdir: (caller, nodeid, fh, dataOnly) =>
-		isVirtualInode(nodeid) ? 0 : backing.fsyncdir(caller, nodeid, fh, dataOnly),
-	statfs: (caller, nodeid) => (isVirtualInode(nodeid) ? NO_SPACE : backing.statfs(caller, nodeid)),
+	fsyncdir: ifVirtual(0, backing.fsyncdir),
+	statfs: ifVirtual(NO_SPACE, backing.statfs),
 });
 
 const unsupportedHandlers = (backing: FilesystemOps): Partial<FilesystemOps> => ({
-	setxattr: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
-	getxattr: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? ENODATA : backing.getxattr(caller, nodeid, ...rest),
-	listxattr: (caller, nodeid, into) => (isVirtualInode(nodeid) ? 0 : backing.listxattr(caller, nodeid, into)),
-	removexattr: (caller, nodeid, name) =>
-		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
-	fallocate: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
-	lseek: (caller, nodeid, ...rest) =>
-		isVirtualInode(nodeid) ? EINVAL : backing.lseek(caller, nodeid, ...rest),
+	setxattr: ifVirtual(EOPNOTSUPP, backing.setxattr),
+	getxattr: ifVirtual(ENODATA, backing.getxattr),
+	listxattr: ifVirtual(0, backing.listxattr),
+	removexattr: ifVirtual(EOPNOTSUPP, backing.removexattr),
+	fallocate: ifVirtual(EOPNOTSUPP, backing.fallocate),
+	lseek: ifVirtual(EINVAL, backing.lseek),
 	// The kernel falls back to read and write.
 	copyFileRange: (caller, from, to, length) =>
 		isVirtualInode(from.nodeid) || isVirtualInode(to.nodeid)
 			? EOPNOTSUPP
 			: backing.copyFileRange(caller, from, to, length),
-	getlk: (caller, nodeid, lock) =>
-		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
-	setlk: (caller, nodeid, lock) =>
-		isVirtualInode(nodeid) ? EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
+	getlk: ifVirtual(EOPNOTSUPP, backing.getlk),
+	setlk: ifVirtual(EOPNOTSUPP, backing.setlk),
 });
 
 /** Dependencies of `VirtualFiles`. */
@@ -190,17 +184,14 @@ export class VirtualFiles {
 
 	/** Returns the virtual directory as an entry of the root. */
 	directoryEntry(): Entry {
-		return {
-			...this.#attributes(VIRTUAL_DIRECTORY_NODEID),
-			...this.#entryFields(VIRTUAL_DIRECTORY_NODEID, FOREVER_MS),
-		};
+		return this.#entry(VIRTUAL_DIRECTORY_NODEID, FOREVER_MS);
 	}
 
 	/** Looks up a sentinel. The entry is not cacheable, so a change of the write gate shows immediately. */
 	lookup(parent: number, name: Buffer): Entry | Errno {
 		const nodeid = parent === VIRTUAL_DIRECTORY_NODEID ? findSentinelNodeid(name) : undefined;
 		if (nodeid === undefined || !this.#exists(nodeid)) return ENOENT;
-		return {...this.#attributes(nodeid), ...this.#entryFields(nodeid, 0)};
+		return this.#entry(nodeid, 0);
 	}
 
 	/** Returns -ENOENT for a sentinel that does not currently exist. */
@@ -303,11 +294,9 @@ export class VirtualFiles {
 		return sentinelRow(nodeid)?.exists({...gate, degraded}) ?? false;
 	}
 
-	#entryFields(
-		nodeid: number,
-		timeoutMs: number,
-	): Pick<Entry, 'nodeid' | 'generation' | 'entryTimeoutMs' | 'attrTimeoutMs'> {
-		return {nodeid, generation: 0, entryTimeoutMs: timeoutMs, attrTimeoutMs: timeoutMs};
+	#entry(nodeid: number, timeoutMs: number): Entry {
+		const {statx} = this.#attributes(nodeid);
+		return {statx, nodeid, generation: 0, entryTimeoutMs: timeoutMs, attrTimeoutMs: timeoutMs};
 	}
 
 	/** Attributes of the virtual directory or of one of its files, as a `struct statx`. */
