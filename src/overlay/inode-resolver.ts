@@ -18,7 +18,7 @@ import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen, procFdPath} from '../system/posix/blocking.ts';
+import {reopen, procFdPath, closeAfter} from '../system/posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;
@@ -219,19 +219,13 @@ export class InodeResolver {
 	 */
 	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | Errno {
 		if (this.#inodes.getType(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
-		const found = this.#atDentry(nodeid, generation, (directory, {name}) => {
-			const fd = this.#openPath(directory, name, nodeid);
-			return isErrno(fd) ? fd : {fd};
-		});
-		if (isErrno(found))
-			return byName && this.#inodes.getDentry(nodeid) !== undefined
-				? found
-				: this.#withOpenFile(nodeid, generation, found, use);
-		try {
-			return use(found.fd);
-		} finally {
-			close(found.fd);
-		}
+		const found = this.#atDentry(nodeid, generation, (directory, {name}) =>
+			this.#openPath(directory, name, nodeid),
+		);
+		if (!isErrno(found)) return closeAfter(found, use);
+		return byName && this.#inodes.getDentry(nodeid) !== undefined
+			? found
+			: this.#withOpenFile(nodeid, generation, found, use);
 	}
 
 	/** Reads an inode's current attributes into `into`, a `struct statx`. Returns -ESTALE as `withFile` does. */
@@ -306,9 +300,7 @@ export class InodeResolver {
 			const found = this.#openPath(directory, name, nodeid);
 			if (isErrno(found)) return found === ENOENT ? ESTALE : found;
 			this.#inodes.recordMove(nodeid, dentry.parent, name);
-			const opened = reopen(found, flags);
-			close(found);
-			return opened;
+			return closeAfter(found, pathFd => reopen(pathFd, flags));
 		});
 	}
 
@@ -348,11 +340,7 @@ export class InodeResolver {
 	}
 
 	/** Runs `use` at the inode's last known dentry, and retries if the inode is renamed concurrently. */
-	#atDentry<T extends object | number>(
-		nodeid: number,
-		generation: number,
-		use: (directory: number, dentry: Dentry) => T | Errno,
-	): T | Errno {
+	#atDentry(nodeid: number, generation: number, use: (directory: number, dentry: Dentry) => number): number {
 		let dentry = this.#inodes.getDentry(nodeid);
 		for (let tries = 1; dentry !== undefined; tries++) {
 			const current = dentry;

@@ -11,10 +11,8 @@ import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	BLOCK,
 	BUCKETS,
-	DESCRIPTOR,
 	FLOCK,
 	FREE_HEAD,
-	GENERATION,
 	type Handle,
 	HANDLE_KINDS,
 	type HandleBuffers,
@@ -71,22 +69,6 @@ export interface HandleRecord extends Handle {
 	/** Payload of a `text` or `copy` handle, in base64. */
 	readonly text: string | null;
 }
-
-/**
- * Replaces the descriptors in the handle table of a crashed process with descriptors of this process.
- * @param duplicate Maps a descriptor of the crashed process to a local one. If it returns a negative errno, the file
- *   is reopened on the handle's next use.
- */
-export const remapHandleDescriptors = (buffers: HandleBuffers, duplicate: (fd: number) => number): void => {
-	const shared = new Int32Array(buffers.handles);
-	for (let at = WORDS; at < shared[HIGH_WATER]! * WORDS; at += WORDS) {
-		const isOpen = shared[at + STATE] === STATE_OPEN && shared[at + KIND] !== HANDLE_KINDS.retired;
-		if (!isOpen || shared[at + DESCRIPTOR]! < 0) continue;
-		const fd = duplicate(shared[at + DESCRIPTOR]!);
-		shared[at + DESCRIPTOR] = Math.max(fd, -1);
-		if (fd < 0) shared[at + GENERATION] = 0;
-	}
-};
 
 /**
  * Serializes all open handles. The names already listed from a directory are omitted, so a listing resumes by offset.
@@ -233,8 +215,19 @@ export const listHandoverDescriptors = ({session, handles, staged}: OverlayHando
 ];
 
 /**
+ * Translates the descriptor of another process's handle.
+ * @param duplicate Maps a descriptor of that process to a local one. If it returns a negative errno, the file is reopened
+ *   on the handle's next use.
+ */
+export const remapHandle = (handle: HandleRecord, duplicate: (fd: number) => number): HandleRecord => {
+	if (handle.fd < 0) return handle;
+	const fd = duplicate(handle.fd);
+	return fd >= 0 ? {...handle, fd} : {...handle, fd: -1, generation: 0};
+};
+
+/**
  * Translates the descriptors in another process's handover state into descriptors of this process.
- * @param duplicate As in `remapHandleDescriptors`.
+ * @param duplicate As in `remapHandle`.
  * @throws Error if /dev/fuse or staged content cannot be duplicated.
  */
 export const remapDescriptors = (
@@ -243,10 +236,7 @@ export const remapDescriptors = (
 ): OverlayHandover => {
 	const fd = duplicate(handover.session.fd);
 	if (fd < 0) throw new Error(`cannot take over the /dev/fuse descriptor: ${errnoName(fd)}`);
-	const handles = handover.handles.map(handle => {
-		const localFd = handle.fd < 0 ? handle.fd : duplicate(handle.fd);
-		return handle.fd < 0 || localFd >= 0 ? {...handle, fd: localFd} : {...handle, fd: -1, generation: 0};
-	});
+	const handles = handover.handles.map(handle => remapHandle(handle, duplicate));
 	const staged = handover.staged.map(record => remapStagedDescriptors(record, duplicate));
 	return {...handover, session: {...handover.session, fd}, handles, staged};
 };

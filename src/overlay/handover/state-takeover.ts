@@ -11,7 +11,7 @@ import {type MemoryRegion, locateBuffer, type CrashedProcess} from '../../system
 import {ValidatorPatterns} from '../tables/validator-patterns.ts';
 import {CurrentRoot} from '../tables/current-root.ts';
 import {usedHandleBytes} from '../tables/handle-layout.ts';
-import {type OverlayHandover, saveMountState, saveHandles, remapHandleDescriptors} from './saved-state.ts';
+import {type OverlayHandover, saveMountState, saveHandles, remapHandle} from './saved-state.ts';
 import {ROOT_NODEID, usedInodeBytes} from '../tables/inode-layout.ts';
 import {InodeTable} from '../tables/inode-table.ts';
 import {JournalRing, usedRingBytes} from '../tables/journal-ring.ts';
@@ -82,12 +82,11 @@ export const takeOverOverlay = (
 	crashed: CrashedProcess,
 	{session, tables}: OverlayLayout,
 ): InheritedOverlay | string => {
-	const handleBuffers = {
+	const duplicate = (fd: number): number => crashed.duplicateDescriptor(fd);
+	const handles = saveHandles({
 		handles: readUsed(crashed, tables.handles, usedHandleBytes),
 		texts: readUsed(crashed, tables.texts, usedSlabBytes),
-	};
-	remapHandleDescriptors(handleBuffers, fd => crashed.duplicateDescriptor(fd));
-	const handles = saveHandles(handleBuffers);
+	}).map(handle => remapHandle(handle, duplicate));
 	const device = takeOverSession(crashed, session);
 	if (device === undefined) return 'not enough free file descriptors';
 	const isStaging = new StagingTable(readTable(crashed, tables.staging, HEADER_BYTES)).any;
@@ -113,7 +112,7 @@ export const takeOverOverlay = (
 				return hasValidDentry ? inode : {...inode, name: null};
 			}),
 			handles,
-			staged: staged.map(record => remapStagedDescriptors(record, fd => crashed.duplicateDescriptor(fd))),
+			staged: staged.map(record => remapStagedDescriptors(record, duplicate)),
 			unwritten: ring.drain().map(record => record.toString('base64')),
 			seen: new DirtyQueue(readTable(crashed, tables.dirtyQueue)).saveSeen(),
 			...saveMountState({connections, echo: readTable(crashed, tables.echo)}, root),

@@ -11,6 +11,7 @@ import {close, O, openat, openWithin} from '../../system/posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {mkdirat, renameat2, symlinkat, unlinkat} from '../../system/posix/names.ts';
 import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../../system/posix/statx.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {
 	type BytePath,
 	getBaseName,
@@ -158,10 +159,9 @@ class BatchReplayer {
 	}
 
 	#setTimes({directory, name}: DirectoryEntry, atime: TimeChange): void {
-		const fd = openWithin(directory, name, PATH_ONLY);
-		if (fd < 0) return;
-		utimensat(fd, EMPTY_PATH, atime, ANY_TIME, AT.EMPTY_PATH);
-		close(fd);
+		closeAfter(openWithin(directory, name, PATH_ONLY), fd =>
+			utimensat(fd, EMPTY_PATH, atime, ANY_TIME, AT.EMPTY_PATH),
+		);
 	}
 
 	#write({directory, name}: DirectoryEntry, isModified: boolean): void {

@@ -3,8 +3,9 @@
  * client's locks, and GlusterFS neither reports this nor reacquires them (ADR-0070).
  */
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat, read} from '../../system/posix/files.ts';
-import {cstring, type CString} from '../../system/posix/libc.ts';
+import {O, openat, read} from '../../system/posix/files.ts';
+import {cstring} from '../../system/posix/libc.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {ClientSockets} from '../../gluster/client-sockets.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
@@ -151,9 +152,7 @@ export class BrickConnections {
 		const client = this.#root.getClientPid(generation);
 		if (client === undefined) return undefined;
 		if (client === 0) return {hasLockQuorum: true, isMajority: true, allReady: true, allUp: true};
-		const state = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
-			this.#read(root, AFR_STATE_PATH),
-		);
+		const state = this.#readAfrState(generation);
 		// Without quorum nothing is read or written. After a fence, the next generation does the check.
 		if (isErrno(state) || !state.includes('\nup = 1\n')) return undefined;
 		const bricks = countBricks(state);
@@ -180,21 +179,15 @@ export class BrickConnections {
 	previousMountHeldLock(previous: number, generation: number, epoch: number): boolean {
 		if (this.#root.getClientPid(generation) === 0) return true;
 		const table = saveConnections(this.#lock.run(() => this.#shared.slice(TABLE_WORDS).buffer));
-		const state = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
-			this.#read(root, AFR_STATE_PATH),
-		);
+		const state = this.#readAfrState(generation);
 		if (table.generation !== previous || isErrno(state)) return false;
 		const open = new Set(this.#sockets.listConnected(table.client)?.map(socket => socket | 0));
 		const unbroken = table.sockets.filter(([socket, seenIn]) => seenIn <= epoch && open.has(socket));
 		return hasLockQuorum(unbroken.length, countBricks(state));
 	}
 
-	#connections(): ReadonlyArray<readonly [socket: number, seenIn: number]> {
-		const shared = this.#shared;
-		return Array.from({length: shared[COUNT]!}, (_, i) => {
-			const at = HEADER + i * WORDS;
-			return [shared[at]!, shared[at + 1]!];
-		});
+	#connections(): ConnectionsRecord['sockets'] {
+		return saveConnections(this.#shared.buffer).sockets;
 	}
 
 	#record(generation: number, client: number, sockets: readonly number[], nowMs: number): number {
@@ -215,11 +208,10 @@ export class BrickConnections {
 		return shared[EPOCH]!;
 	}
 
-	#read(root: number, file: CString): string | Errno {
-		const fd = openat(root, file, O.RDONLY | O.CLOEXEC);
-		if (isErrno(fd)) return fd;
-		const length = read(fd, this.#text);
-		close(fd);
+	#readAfrState(generation: number): string | Errno {
+		const length = this.#resolver.inDirectory(ROOT_NODEID, generation, root =>
+			closeAfter(openat(root, AFR_STATE_PATH, O.RDONLY | O.CLOEXEC), fd => read(fd, this.#text)),
+		);
 		return isErrno(length) ? length : this.#text.toString('latin1', 0, length);
 	}
 }

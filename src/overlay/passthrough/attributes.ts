@@ -12,7 +12,7 @@ import {
 	utimensat,
 } from '../../system/posix/attributes.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, ftruncate, O} from '../../system/posix/files.ts';
+import {ftruncate, O} from '../../system/posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
 import {STATX} from '../../system/posix/statx.ts';
@@ -30,7 +30,7 @@ import {isLost, idempotent} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor, statCached} from '../inode-resolver.ts';
-import {procFdPath, reopen} from '../../system/posix/blocking.ts';
+import {procFdPath, reopen, closeAfter} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 import {getXattrBytes, measureXattrs, XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
 import {withClusterLock} from './cluster-lock.ts';
@@ -55,14 +55,8 @@ const syncToDisk = ({isFuse}: ThreadContext['root'], fd: number): 0 | Errno => {
 	return isLost(result) && result !== Errno.ESTALE ? result : 0;
 };
 
-const setSize = (fd: number, size: bigint, writable: boolean): 0 | Errno => {
-	if (writable) return ftruncate(fd, size);
-	const tempFd = reopen(fd, O.WRONLY);
-	if (isErrno(tempFd)) return tempFd;
-	const result = ftruncate(tempFd, size);
-	close(tempFd);
-	return result;
-};
+const setSize = (fd: number, size: bigint, writable: boolean): 0 | Errno =>
+	writable ? ftruncate(fd, size) : closeAfter(reopen(fd, O.WRONLY), tempFd => ftruncate(tempFd, size));
 
 const toTimeChange = (time: SetAttr['atime']): TimeChange => time ?? 'omit';
 

@@ -1,9 +1,10 @@
 /** Serializes one kind of request across the cluster, with flock(2) on an empty file in the internal metadata. */
 import {openOrCreate} from '../../system/backing/open-or-create.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat} from '../../system/posix/files.ts';
+import {O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {flock, LOCK} from '../../system/posix/locks.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {type ThreadContext} from '../context.ts';
 import {pause} from '../guard.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
@@ -39,20 +40,17 @@ export const withClusterLock = <T>(
 ): T | Errno => {
 	if (!root.isFuse) return change();
 	const file = `.hekafs/${name}`;
-	const fd = resolver.inDirectory(ROOT_NODEID, generation, top =>
+	const opened = resolver.inDirectory(ROOT_NODEID, generation, top =>
 		openOrCreate(`/proc/self/fd/${top}/${file}`, flags =>
 			openat(top, cstring(file), O.RDWR | O.CLOEXEC | O.NOFOLLOW | flags, LOCK_MODE),
 		),
 	);
-	if (isErrno(fd)) return fd;
-	try {
+	return closeAfter(opened, fd => {
 		const locked = acquireLock(fd);
 		if (isErrno(locked)) return locked;
 		const result = guard.isAnswered() ? Errno.EINTR : change();
 		// Unlock explicitly: after close(2) the kernel releases the lock asynchronously.
 		flock(fd, LOCK.UN);
 		return result;
-	} finally {
-		close(fd);
-	}
+	});
 };

@@ -7,7 +7,7 @@ import {STATX} from '../../system/posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {type MutationOutcome, NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {reopen} from '../../system/posix/blocking.ts';
+import {reopen, closeAfter} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** linux/falloc.h */
@@ -117,13 +117,8 @@ const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint)
  * it, and the kernel writes back a memory map through any handle of the file. The handle's descriptor is shared
  * between threads, so its flags must not change.
  */
-const writeWithFlags = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
-	const tempFd = reopen(fd, O.WRONLY | flags);
-	if (isErrno(tempFd)) return tempFd;
-	const written = pwrite(tempFd, data, offset);
-	close(tempFd);
-	return written;
-};
+const writeWithFlags = (fd: number, flags: number, data: Buffer, offset: bigint): number =>
+	closeAfter(reopen(fd, O.WRONLY | flags), tempFd => pwrite(tempFd, data, offset));
 
 /**
  * GlusterFS stamps a write with the client's clock, but never moves the mtime backwards (GLUSTER.md G31). Other nodes'

@@ -1,10 +1,11 @@
 /** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing filesystem. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat} from '../../system/posix/files.ts';
+import {O, openat} from '../../system/posix/files.ts';
 import {AT, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../system/posix/names.ts';
 import {decodeStatx, STATX, type StatxSummary} from '../../system/posix/statx.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
@@ -43,9 +44,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 		const found = resolver.inDirectory(dentry.parent, generation, parentFd => {
 			const directory = openat(parentFd, dentry.name, DIRECTORY_ONLY);
 			if (isErrno(directory)) return resolver.confirmEnoent(directory, parentFd, dentry.name);
-			const result = resolver.statName(directory, name, ctx.statx);
-			close(directory);
-			return result;
+			return closeAfter(directory, fd => resolver.statName(fd, name, ctx.statx));
 		});
 		// The parent is gone too. The name is absent if its directory is.
 		return found === Errno.ESTALE

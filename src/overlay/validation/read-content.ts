@@ -1,7 +1,7 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
 import {entryPath} from '../../system/backing/beneath.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat, pread} from '../../system/posix/files.ts';
+import {O, openat, pread} from '../../system/posix/files.ts';
 import {cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
 import {decodeStatx, STATX, STATX_SIZE} from '../../system/posix/statx.ts';
@@ -11,7 +11,7 @@ import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
-import {reopen, procFdPath, readNames} from '../../system/posix/blocking.ts';
+import {reopen, procFdPath, readNames, closeAfter} from '../../system/posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 import {type ThreadContext} from '../context.ts';
 
@@ -53,13 +53,8 @@ const readWhole = (fd: number, fresh: boolean): Buffer | Errno => {
 };
 
 /** Reopens the file of a descriptor, which may be an O_PATH one, and reads it. */
-const reopenAndRead = (fd: number, fresh = false): Buffer | Errno => {
-	const readFd = reopen(fd, O.RDONLY);
-	if (isErrno(readFd)) return readFd;
-	const content = readWhole(readFd, fresh);
-	close(readFd);
-	return content;
-};
+const reopenAndRead = (fd: number, fresh = false): Buffer | Errno =>
+	closeAfter(reopen(fd, O.RDONLY), readFd => readWhole(readFd, fresh));
 
 /** All that is needed to create a regular file or a symbolic link again. */
 export interface FileCopy {
@@ -123,8 +118,7 @@ export class ContentReader {
 			this.#resolver.inDirectory(parent, generation, directory => {
 				const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 				if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name) || fd;
-				const copy = copyDescriptor(fd);
-				close(fd);
+				const copy = closeAfter(fd, copyDescriptor);
 				// Retrying an unreadable file would use up the deadline of its removal.
 				return copy === Errno.EIO ? Errno.EINVAL : copy;
 			}),
@@ -163,9 +157,7 @@ class TreeReader {
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		// After a spurious ENOENT the file would be moved without validation.
 		if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name);
-		const result = this.#visit(fd, suffix, depth);
-		close(fd);
-		return result;
+		return closeAfter(fd, () => this.#visit(fd, suffix, depth));
 	}
 
 	#visit(fd: number, suffix: Buffer, depth: number): 0 | Errno {

@@ -1,6 +1,6 @@
 /** Blocking file access relative to open descriptors. Failures are negative errnos. */
 import {readdirSync} from 'node:fs';
-import {type Errno, getErrno} from './errno.ts';
+import {type Errno, getErrno, isErrno} from './errno.ts';
 import {close, O, openat} from './files.ts';
 import {AT_FDCWD, cstring, type CString} from './libc.ts';
 
@@ -20,6 +20,19 @@ export const procFdPath = (fd: number, name?: Uint8Array): CString =>
  */
 export const reopen = (fd: number, flags: number): number =>
 	openat(AT_FDCWD, procFdPath(fd), (flags & ~(O.CREAT | O.EXCL)) | O.CLOEXEC | O.NOCTTY);
+
+/**
+ * Runs `use` with a descriptor that has just been opened, and closes it.
+ * @param opened A negative errno is returned without calling `use`.
+ */
+export const closeAfter = <T>(opened: number, use: (fd: number) => T): T | Errno => {
+	if (isErrno(opened)) return opened;
+	try {
+		return use(opened);
+	} finally {
+		close(opened);
+	}
+};
 
 /**
  * Opens each name in the previous one, without following symbolic links.
