@@ -30,7 +30,6 @@ import {attributeOperations, checkXattrName, xattrOperations} from './passthroug
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
 import {fileOperations} from './passthrough/files.ts';
-import {recordOpeners} from './locks/list-locks.ts';
 import {lockOperations} from './passthrough/locks.ts';
 import {nameOperations} from './passthrough/names.ts';
 import {JournalRecorder} from './recorder.ts';
@@ -252,7 +251,7 @@ const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<File
 	return {
 		...attributeOperations(ctx),
 		...nameOperations(ctx),
-		...recordOpeners(fileOperations(ctx), ctx.held),
+		...fileOperations(ctx),
 		...dataOperations(ctx),
 		...directoryOperations(ctx),
 		...xattrOperations(ctx),

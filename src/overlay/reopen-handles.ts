@@ -183,7 +183,7 @@ export class HandleReopener {
 	#moveOwnedLocks({fh, nodeid}: Handle, generation: number): number {
 		if (!this.#held.mayHaveLocks) return 0;
 		const results = this.#handles
-			.pinLockHandles(nodeid)
+			.pinAll(nodeid, 'lock')
 			.map(lock =>
 				this.unpinAfter(lock, () =>
 					this.relatedHandles(lock).includes(fh) ? this.withHandleUnchecked(lock.fh, generation, () => 0) : 0,

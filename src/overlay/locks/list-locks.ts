@@ -1,7 +1,5 @@
 /** Lists the file locks of this node's clients for `hfs_config locks`, from the handle table and the waiting requests. */
-import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type LockWaiter} from '../../fuse/lock-waits.ts';
-import {isErrno} from '../../system/posix/errno.ts';
 import {F, LOCK as FLOCK_OPERATION} from '../../system/posix/locks.ts';
 import {
 	BLOCK,
@@ -24,7 +22,6 @@ import {
 } from '../tables/handle-layout.ts';
 import {SharedLock} from '../../system/util/shared-lock.ts';
 import {Slab} from '../tables/slab.ts';
-import {type HeldLocks} from '../tables/held-locks.ts';
 import {decodeLocks} from './lock-ranges.ts';
 
 /** A lock that a client on this node holds or waits for. */
@@ -42,29 +39,6 @@ export interface LocalLock {
 }
 
 type InodeLock = Omit<LocalLock, 'path'> & {readonly nodeid: number};
-
-/**
- * Wraps the operations that open files so that they record the calling thread. A flock(2) lock belongs to the open file, and the process
- * that takes it often exits at once (`exec 9>>FILE; flock 9`), so the opener identifies the holder better.
- */
-export const recordOpeners = <T extends Pick<FilesystemOps, 'open' | 'create'>>(
-	ops: T,
-	held: HeldLocks,
-): T => {
-	const recording: Pick<FilesystemOps, 'open' | 'create'> = {
-		open(caller, ...rest) {
-			const result = ops.open(caller, ...rest);
-			if (!isErrno(result)) held.setOpener(result.fh, caller.pid);
-			return result;
-		},
-		create(caller, ...rest) {
-			const result = ops.create(caller, ...rest);
-			if (!isErrno(result)) held.setOpener(result.open.fh, caller.pid);
-			return result;
-		},
-	};
-	return {...ops, ...recording};
-};
 
 const toLockMode = (type: number): LocalLock['mode'] => (type === F.WRLCK ? 'exclusive' : 'shared');
 

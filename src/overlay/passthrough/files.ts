@@ -66,12 +66,12 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 					if (isErrno(fd)) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
 					if (killSuidgid) dropSetIds(fd, caller);
-					return openHandle(nodeid, fd, flags, generation);
+					return openHandle(caller, nodeid, fd, flags, generation);
 				}
 				const fd = resolver.openFile(nodeid, generation, openFlags);
 				if (isErrno(fd)) return fd;
 				const checked = opensForWriting(flags) ? ctx.checkFormerNames(fd, {nodeid}) : 0;
-				if (checked === 0) return openHandle(nodeid, fd, flags, generation);
+				if (checked === 0) return openHandle(caller, nodeid, fd, flags, generation);
 				close(fd);
 				return checked;
 			};
@@ -96,7 +96,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);
-						return buildCreateReply(fd, flags, generation, () => ctx.entry(parent, name));
+						return buildCreateReply(caller, fd, flags, generation, () => ctx.entry(parent, name));
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node created the file. With O_EXCL, only one caller may succeed.
@@ -117,7 +117,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						openat(directory, THIS_DIRECTORY, openFlags, mode & 0o7777),
 					);
 					if (isErrno(fd)) return fd;
-					return buildCreateReply(fd, flags, generation, () => {
+					return buildCreateReply(caller, fd, flags, generation, () => {
 						const identity = readIdentity(ctx.statx, newIdentity());
 						return ctx.buildEntry(ctx.inodes.referenceUnnamed(identity));
 					});
@@ -194,6 +194,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 
 	/** Builds the reply to CREATE or TMPFILE. Closes `fd` on failure. */
 	const buildCreateReply = (
+		caller: Caller,
 		fd: number,
 		flags: number,
 		generation: number,
@@ -205,7 +206,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			close(fd);
 			return reply;
 		}
-		const open = openHandle(reply.nodeid, fd, flags, generation);
+		const open = openHandle(caller, reply.nodeid, fd, flags, generation);
 		if (!isErrno(open)) return {entry: reply, open};
 		ctx.inodes.forget(reply.nodeid, 1);
 		return open;
@@ -214,12 +215,19 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 	/**
 	 * Creates a handle for the descriptor. Closes the descriptor and returns -ENFILE if the handle table is full.
 	 */
-	const openHandle = (nodeid: number, fd: number, flags: number, generation: number): OpenReply | Errno => {
+	const openHandle = (
+		caller: Caller,
+		nodeid: number,
+		fd: number,
+		flags: number,
+		generation: number,
+	): OpenReply | Errno => {
 		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
 		if (fh === 0) {
 			close(fd);
 			return Errno.ENFILE;
 		}
+		held.setOpener(fh, caller.pid);
 		return {fh, openFlags: bypassesCache(flags) ? FOPEN.DIRECT_IO : 0};
 	};
 
@@ -243,7 +251,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 	 * locks taken through this handle were already released by FLUSH.
 	 */
 	const releaseOfdLocks = (nodeid: number, fh: number): void => {
-		for (const lock of handles.pinLockHandles(nodeid))
+		for (const lock of handles.pinAll(nodeid, 'lock'))
 			reopener.unpinAfter(lock, () => {
 				if (decodeLocks(handles.getPayload(lock.fh)).via === fh) releaseLock(lock);
 			});

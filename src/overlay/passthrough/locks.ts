@@ -159,7 +159,7 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 	 */
 	const findHolderPid = (nodeid: number, wanted: ByteLock): number => {
 		let pid = 0;
-		for (const handle of handles.pinLockHandles(nodeid))
+		for (const handle of handles.pinAll(nodeid, 'lock'))
 			reopener.unpinAfter(handle, () => {
 				const {ranges} = decodeLocks(handles.getPayload(handle.fh));
 				pid ||= ranges.find(range => conflicts(range, wanted))?.pid ?? 0;

@@ -304,11 +304,6 @@ export class HandleTable {
 		);
 	}
 
-	/** Pins all handles that hold POSIX locks on the inode. */
-	pinLockHandles(nodeid: number): Handle[] {
-		return this.pinAll(nodeid, 'lock');
-	}
-
 	/**
 	 * Copies the content of a text handle, starting at `offset`.
 	 * @returns The number of bytes copied; -1 if there is no such handle; undefined if it has no snapshot.

@@ -112,7 +112,11 @@ export class HeldLocks {
 		return Atomics.load(this.#shared, this.#at(fh) + LOCKED_BY);
 	}
 
-	/** Records the thread that opened the file. Call it before the kernel learns of the handle, which then need not be pinned. */
+	/**
+	 * Records the thread that opened the file. Call it before the kernel learns of the handle, which then need not be pinned.
+	 * The process that takes a flock(2) lock often exits at once (`exec 9>>FILE; flock 9`), so the opener identifies the
+	 * holder better.
+	 */
 	setOpener(fh: number, threadId: number): void {
 		Atomics.store(this.#shared, this.#at(fh) + OPENER, threadId);
 	}

@@ -93,10 +93,10 @@ test('grants no lock through a handle that is released concurrently', t => {
 	t.is(handles.used, 0);
 
 	const second = open();
-	const pinAll = handles.pinLockHandles.bind(handles);
+	const pinAll = handles.pinAll.bind(handles);
 	let late = 0;
-	handles.pinLockHandles = nodeid => {
-		const found = pinAll(nodeid);
+	handles.pinAll = (nodeid, kind) => {
+		const found = pinAll(nodeid, kind);
 		late = locks.setlk(caller, NODEID, lock(second, 0n));
 		return found;
 	};
