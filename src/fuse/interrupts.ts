@@ -2,13 +2,13 @@
  * Handles FUSE_INTERRUPT, which the kernel sends when a waiting client receives a signal. The thread that reads the
  * interrupt handles it, regardless of which thread runs the request.
  */
-import {readFileSync} from 'node:fs';
 import type {ControlBlock} from './control.ts';
 import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 import {encodeErrorReply} from './wire/reply.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {write} from '../system/posix/files.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
 
 /** Requests other than lock waits are interrupted only after this time, by which nearly all have finished. */
 const INTERRUPT_AFTER_MS = 1000;
@@ -41,12 +41,8 @@ export const hasFatalSignal = (status: string): boolean => {
  * @param threadId The client's thread ID. 0 means unknown, and counts as terminating.
  */
 const mayBeTerminating = (threadId: number): boolean => {
-	if (threadId === 0) return true;
-	try {
-		return hasFatalSignal(readFileSync(`/proc/${threadId}/status`, 'latin1'));
-	} catch {
-		return true;
-	}
+	const status = readFileOrEmpty(`/proc/${threadId}/status`);
+	return status === '' || hasFatalSignal(status);
 };
 
 /** Sends an error reply for a request that another thread may be running. */

@@ -1,10 +1,10 @@
 /** Runs a creating system call with the caller's identity, so that the new file belongs to the caller from the start. */
-import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {setfsgid, setfsuid, setThreadGroups} from '../system/posix/credentials.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {AT, cstring, EMPTY_PATH} from '../system/posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../system/posix/statx.ts';
+import {readFileOrEmpty} from '../system/posix/process-status.ts';
 
 /** Name for a dummy lookup. It need not exist. */
 const ANY_NAME = cstring('x');
@@ -25,12 +25,8 @@ const runAs = ({uid, gid}: Caller, groups: readonly number[], create: () => numb
 
 /** Reads a thread's supplementary groups from /proc. Returns none if the thread has exited. */
 const readThreadGroups = (threadId: number): readonly number[] => {
-	try {
-		const status = readFileSync(`/proc/${threadId}/status`, 'latin1');
-		return /^Groups:(.*)$/m.exec(status)?.[1]?.match(/\d+/g)?.map(Number) ?? [];
-	} catch {
-		return [];
-	}
+	const status = readFileOrEmpty(`/proc/${threadId}/status`);
+	return /^Groups:(.*)$/m.exec(status)?.[1]?.match(/\d+/g)?.map(Number) ?? [];
 };
 
 /**

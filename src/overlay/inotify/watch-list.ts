@@ -1,8 +1,10 @@
 /** Finds the inotify and fanotify watches on a mount. The kernel lists them in /proc for each descriptor (proc_pid_fdinfo(5)). */
 import {readdirSync, readFileSync} from 'node:fs';
-import {close, O, openat} from '../../system/posix/files.ts';
+import {O, openat} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
+import {ignoreSystemError, isErrno} from '../../system/posix/errno.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {realClock} from '../../system/util/wait.ts';
 
 export interface WatchSet {
@@ -59,18 +61,14 @@ const target = Buffer.alloc(64);
 /** Lists the watches of one process; none if it exits meanwhile. */
 const listProcessWatches = (pid: string, mount: WatchedMount): readonly WatchSet[] => {
 	const directory = openat(AT_FDCWD, cstring(`/proc/${pid}/fd`), O.RDONLY | O.DIRECTORY | O.CLOEXEC);
-	if (directory < 0) return [];
-	try {
-		return readdirSync(`/proc/${pid}/fd`).flatMap(fd => {
+	const list = (): WatchSet[] =>
+		readdirSync(`/proc/${pid}/fd`).flatMap(fd => {
 			const length = readlinkat(directory, cstring(fd), target);
 			if (length < 0 || !WATCHER.test(target.toString('latin1', 0, length))) return [];
 			return [parseWatches(readFileSync(`/proc/${pid}/fdinfo/${fd}`, 'latin1'), mount)];
 		});
-	} catch {
-		return [];
-	} finally {
-		close(directory);
-	}
+	const watches = closeAfter(directory, () => ignoreSystemError(list) ?? []);
+	return isErrno(watches) ? [] : watches;
 };
 
 /** The scan yields to the event loop after this long. */

@@ -10,7 +10,7 @@ import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
 import {makeUniqueTime} from '../posix/attributes.ts';
-import {Errno, systemError} from '../posix/errno.ts';
+import {Errno, systemError, getSystemCode} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
@@ -401,7 +401,8 @@ export class BackingDirectory {
 			const fd = await open(await this.#resolve(directory), DIRECTORY);
 			this.#directoryCache.set(directory, fd);
 			return fd;
-		} catch {
+		} catch (error) {
+			if (getSystemCode(error) === undefined) throw error;
 			return undefined;
 		}
 	}

@@ -66,3 +66,16 @@ export const getSystemCode = (error: unknown): string | undefined => {
 /** Whether a system error has one of these codes, as `getSystemCode` returns them. */
 export const hasErrorCode = (error: unknown, ...codes: string[]): boolean =>
 	codes.includes(getSystemCode(error) ?? '');
+
+/**
+ * Returns the result of `call`, or undefined if a system call fails in it.
+ * @throws Any other error, such as a TypeError.
+ */
+export const ignoreSystemError = <T>(call: () => T): T | undefined => {
+	try {
+		return call();
+	} catch (error) {
+		if (error instanceof Error && 'syscall' in error) return undefined;
+		throw error;
+	}
+};

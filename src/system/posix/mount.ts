@@ -2,7 +2,7 @@
  * Mounts and unmounts filesystems, opens the root of a mount safely, and controls FUSE connections through fusectl.
  */
 import fs from 'node:fs';
-import {Errno, isErrno} from './errno.ts';
+import {Errno, isErrno, ignoreSystemError} from './errno.ts';
 import {close, O, openat} from './files.ts';
 import {AT, AT_FDCWD, bind, checkedStatus, cstring, type CString, EMPTY_PATH} from './libc.ts';
 import {STATX, statx, STATX_SIZE} from './statx.ts';
@@ -96,14 +96,11 @@ const ensureFusectl = (): boolean => {
 	return mount('fusectl', CONNECTIONS, 'fusectl', MS.NOSUID | MS.NODEV | MS.NOEXEC, '') >= 0;
 };
 
-const openControl = (number: number, name: string, flags: number): number | undefined => {
-	try {
+const openControl = (number: number, name: string, flags: number): number | undefined =>
+	ignoreSystemError(() => {
 		ensureFusectl();
 		return fs.openSync(`${CONNECTIONS}/${number}/${name}`, flags);
-	} catch {
-		return undefined;
-	}
-};
+	});
 
 /**
  * The kernel's side of a FUSE mount. Aborting it fails every call that hangs in the mount, and ends the process that

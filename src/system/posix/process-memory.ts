@@ -1,8 +1,8 @@
 /** Reduces this process's memory: the V8 heaps, glibc's malloc arenas, and the mapped pages of the binary. */
-import {readFileSync} from 'node:fs';
 import {getHeapStatistics} from 'node:v8';
 import {monotonicMs} from '../util/steady-clock.ts';
 import {bind} from './libc.ts';
+import {readFileOrEmpty} from './process-status.ts';
 
 const sysMallopt = bind<(parameter: number, value: number) => number>('int mallopt(int param, int value)');
 const sysMallocTrim = bind<(pad: number) => number>('int malloc_trim(size_t pad)');
@@ -102,11 +102,9 @@ export const findCleanMappings = (smaps: string): readonly MemoryRange[] => {
  * @returns false on failure, for example if no descriptor is free.
  */
 export const dropCodePages = (): boolean => {
-	let parts;
-	try {
-		parts = findCleanMappings(readFileSync('/proc/self/smaps', 'latin1'));
-	} catch {
-		return false;
-	}
-	return parts.every(({start, length}) => sysMadvise(start, length, MADV_DONTNEED) === 0);
+	const smaps = readFileOrEmpty('/proc/self/smaps');
+	return (
+		smaps !== '' &&
+		findCleanMappings(smaps).every(({start, length}) => sysMadvise(start, length, MADV_DONTNEED) === 0)
+	);
 };

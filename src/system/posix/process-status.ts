@@ -1,18 +1,14 @@
 /** Reads the state and identity of processes from /proc. */
 import {readFileSync} from 'node:fs';
+import {ignoreSystemError} from './errno.ts';
 
 /**
  * Reads a small file in /proc or the run directory. It is synchronous because, through the thread pool, these reads on
  * each tick of the control loop were a third of an idle hekafsd's work.
- * @returns An empty string on any error.
+ * @returns An empty string if the file cannot be read.
  */
-export const readFileOrEmpty = (path: string): string => {
-	try {
-		return readFileSync(path, 'utf8');
-	} catch {
-		return '';
-	}
-};
+export const readFileOrEmpty = (path: string): string =>
+	ignoreSystemError(() => readFileSync(path, 'utf8')) ?? '';
 
 /**
  * Splits /proc/PID/stat from the third field on. The second, the name, may contain spaces and parentheses

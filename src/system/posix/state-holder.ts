@@ -4,7 +4,7 @@
  * another process can take them over (ADR-0080).
  */
 import {closeSync, openSync, readSync} from 'node:fs';
-import {Errno} from './errno.ts';
+import {Errno, ignoreSystemError} from './errno.ts';
 import {close} from './files.ts';
 import {getBufferAddress, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
 import {readStartTicks} from './process-status.ts';
@@ -82,11 +82,7 @@ export const startStateHolder = (): number => {
  * @returns Whether the holder has exited.
  */
 export const killStateHolder = (pid: number, isInherited = false): boolean => {
-	try {
-		process.kill(pid, 'SIGKILL');
-	} catch {
-		// Already gone.
-	}
+	ignoreSystemError(() => process.kill(pid, 'SIGKILL'));
 	const result = checked(sysWaitpid(pid, null, isInherited ? WNOHANG : 0));
 	// ECHILD: the holder has another parent, which may reap it late or never.
 	return result === Errno.ECHILD ? readStartTicks(pid) === undefined : result !== 0;

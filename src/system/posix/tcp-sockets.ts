@@ -4,7 +4,7 @@
  */
 import {readdirSync, readlinkSync} from 'node:fs';
 import {SocketAddress} from 'node:net';
-import {type Errno, isErrno} from './errno.ts';
+import {type Errno, isErrno, ignoreSystemError} from './errno.ts';
 import {close} from './files.ts';
 import {bind, checked, syscallNumber} from './libc.ts';
 import {readFileOrEmpty} from './process-status.ts';
@@ -66,20 +66,14 @@ export const parseEndpointAddress = (endpoint: string): string => {
 /** Maps the inode of each socket of a process to its descriptor. Returns undefined if the process is gone. */
 export const listSocketDescriptors = (pid: number): ReadonlyMap<number, number> | undefined => {
 	const directory = `/proc/${pid}/fd`;
-	let names;
-	try {
-		names = readdirSync(directory);
-	} catch {
-		return undefined;
-	}
+	const names = ignoreSystemError(() => readdirSync(directory));
+	if (names === undefined) return undefined;
 	const descriptors = new Map<number, number>();
 	for (const name of names) {
-		try {
-			const inode = /^socket:\[(\d+)\]$/.exec(readlinkSync(`${directory}/${name}`))?.[1];
-			if (inode !== undefined) descriptors.set(Number(inode), Number(name));
-		} catch {
-			// Closed meanwhile.
-		}
+		// The descriptor may have been closed meanwhile.
+		const target = ignoreSystemError(() => readlinkSync(`${directory}/${name}`)) ?? '';
+		const inode = /^socket:\[(\d+)\]$/.exec(target)?.[1];
+		if (inode !== undefined) descriptors.set(Number(inode), Number(name));
 	}
 	return descriptors;
 };

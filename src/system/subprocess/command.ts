@@ -1,9 +1,9 @@
 /** Runs commands to completion. This is the only user of execa; arguments never pass through a shell. */
 import createDebug from 'debug';
-import {type Result} from 'execa';
 import {HekafsError} from '../errors.ts';
 import {withTimeout} from '../util/wait.ts';
 import {describeInstallation} from '../packages.ts';
+import {getSystemCode} from '../posix/errno.ts';
 
 export interface CommandResult {
 	readonly exitCode: number;
@@ -58,13 +58,6 @@ export const commandTimeoutError = (
 		remedy: 'The machine may be overloaded, or a server may be unreachable. Try again.',
 	});
 
-const getErrorCode = (result: Pick<Result, 'code' | 'cause'>): string | undefined => {
-	if (result.code !== undefined) return result.code;
-	const {cause} = result;
-	if (typeof cause !== 'object' || cause === null || !('code' in cause)) return undefined;
-	return typeof cause.code === 'string' ? cause.code : undefined;
-};
-
 /**
  * Runs a command to completion in the C locale.
  * @returns The exit code and the output. A nonzero exit code is not an error.
@@ -116,7 +109,7 @@ export const runAsChild: CommandExecutor = async (
 	if (result.isCanceled) signal?.throwIfAborted();
 	if (result.exitCode !== undefined)
 		return {exitCode: result.exitCode, stdout: result.stdout, stderr: result.stderr};
-	const errno = getErrorCode(result);
+	const errno = result.code ?? getSystemCode(result.cause);
 	if (errno === 'ENOENT' || errno === 'ENOTDIR') throw programMissingError(program, result.cause);
 	const outcome = result.signal === undefined ? 'could not be run' : `was killed by ${result.signal}`;
 	throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${formatCommand(program, args)} ${outcome}`, {

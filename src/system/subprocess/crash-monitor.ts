@@ -5,6 +5,7 @@
 import {spawn, spawnSync} from 'node:child_process';
 import {closeSync, openSync, writeFileSync} from 'node:fs';
 import {hasExited, isRunning, readFileOrEmpty} from '../posix/process-status.ts';
+import {ignoreSystemError} from '../posix/errno.ts';
 import {type CrashMonitorTarget} from './launch-protocol.ts';
 
 /**
@@ -24,12 +25,9 @@ const log = (text: string): void => void process.stderr.write(`hekafsd: ${text}\
 const abortConnection = (connection: number): void => {
 	// Check the filesystem type, because the kernel reuses connection numbers.
 	const mountPattern = new RegExp(`^\\d+ \\d+ 0:${connection} .* - fuse\\.hekafs `, 'm');
-	try {
-		if (mountPattern.test(readFileOrEmpty('/proc/self/mountinfo')))
-			writeFileSync(`/sys/fs/fuse/connections/${connection}/abort`, '1');
-	} catch {
-		// Without fusectl the mount ends with the last thread.
-	}
+	if (!mountPattern.test(readFileOrEmpty('/proc/self/mountinfo'))) return;
+	// Without fusectl the mount ends with the last thread.
+	ignoreSystemError(() => writeFileSync(`/sys/fs/fuse/connections/${connection}/abort`, '1'));
 };
 
 /**
@@ -52,22 +50,14 @@ export const isRecordedHolder = (file: string, pid: number): boolean => {
  * @returns A function that releases the lock.
  */
 const excludeTakeovers = (recordFile: string): (() => void) => {
-	try {
-		const fd = openSync(recordFile, 'r');
-		spawnSync('flock', ['--timeout', String(TAKEOVER_TIMEOUT_MS / 1000), '0'], {stdio: [fd]});
-		return () => closeSync(fd);
-	} catch {
-		return () => undefined;
-	}
+	const fd = ignoreSystemError(() => openSync(recordFile, 'r'));
+	if (fd === undefined) return () => undefined;
+	spawnSync('flock', ['--timeout', String(TAKEOVER_TIMEOUT_MS / 1000), '0'], {stdio: [fd]});
+	return () => closeSync(fd);
 };
 
-const kill = (pid: number): void => {
-	try {
-		process.kill(pid, 'SIGKILL');
-	} catch {
-		// The next hekafsd has already killed it.
-	}
-};
+/** The next hekafsd may already have killed the process. */
+const kill = (pid: number): void => void ignoreSystemError(() => process.kill(pid, 'SIGKILL'));
 
 /**
  * Monitors hekafsd until its state holder exits, and keeps this process alive meanwhile. If hekafsd dies, starts the

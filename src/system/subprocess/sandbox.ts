@@ -3,6 +3,7 @@
  * parent.
  */
 import {spawn, type StdioOptions} from 'node:child_process';
+import {ignoreSystemError} from '../posix/errno.ts';
 
 /** RLIMIT_DATA of each process. Node.js itself needs about 150 MiB, and Node.js 24 reserves 512 MiB for code. */
 const DATA_MAX_KIB = 1024 * 1024;
@@ -69,12 +70,9 @@ export const spawnSandboxedChild: SandboxSpawner = (argv, {env, input, onMessage
 			if (output.length >= OUTPUT_MAX_BYTES) stream.destroy();
 		});
 	const kill = (): void => {
-		if (child.pid === undefined) return;
-		try {
-			process.kill(-child.pid, 'SIGKILL');
-		} catch {
-			// Already exited.
-		}
+		const {pid} = child;
+		if (pid === undefined) return;
+		ignoreSystemError(() => process.kill(-pid, 'SIGKILL'));
 		for (const stream of [child.stdin, child.stdout, child.stderr]) stream?.destroy();
 	};
 	const ended = new Promise<SandboxExit>(resolve => {

@@ -5,6 +5,7 @@
 import {existsSync, readFileSync, renameSync} from 'node:fs';
 import {join} from 'node:path';
 import {realClock, sleep} from './wait.ts';
+import {ignoreSystemError} from '../posix/errno.ts';
 
 /** The pause points of the commands that change the keyring, in the order in which each command reaches them. */
 export const KEYRING_POINTS = {
@@ -36,13 +37,8 @@ export type PausePoint =
 /** How often a paused change checks whether it may continue. */
 const POLL_MS = 10;
 
-const readRequestedStep = (file: string): string | undefined => {
-	try {
-		return readFileSync(file, 'utf8').trim();
-	} catch {
-		return undefined;
-	}
-};
+const readRequestedStep = (file: string): string | undefined =>
+	ignoreSystemError(() => readFileSync(file, 'utf8').trim());
 
 /**
  * Creates the hook that a change calls around each step, with `before:N` or `after:N` (N starts at 1). If the file

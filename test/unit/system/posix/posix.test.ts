@@ -28,7 +28,7 @@ import {
 	symlinkat,
 	unlinkat,
 } from '../../../../src/system/posix/names.ts';
-import {Errno, errnoName, getErrno, isErrno} from '../../../../src/system/posix/errno.ts';
+import {Errno, errnoName, getErrno, isErrno, ignoreSystemError} from '../../../../src/system/posix/errno.ts';
 import {
 	close,
 	copyFileRange,
@@ -86,6 +86,14 @@ test('isErrno accepts only negative numbers', t => {
 test('getErrno returns the errno of a system error, and EIO for other errors', t => {
 	t.is(getErrno(t.throws(() => fs.statSync('/proc/none'))), Errno.ENOENT);
 	t.is(getErrno(new Error('other')), Errno.EIO);
+});
+
+test('ignoreSystemError hides a failed system call, but no programming error', t => {
+	t.is(
+		ignoreSystemError(() => fs.statSync('/proc/none')),
+		undefined,
+	);
+	t.throws(() => ignoreSystemError(() => fs.statSync('\0')), {instanceOf: TypeError});
 });
 
 test('an errno with two names has the name that Linux uses', t => {
