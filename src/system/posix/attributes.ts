@@ -5,12 +5,8 @@
 import {type Errno, isErrno} from './errno.ts';
 import {bind, checkedStatus, type CString} from './libc.ts';
 
-const sysFchmod = bind<(fd: number, mode: number) => number>('int fchmod(int fd, unsigned int mode)');
 const sysFchmodat = bind<(dirfd: number, path: CString, mode: number, flags: number) => number>(
 	'int fchmodat(int dirfd, const void *path, unsigned int mode, int flags)',
-);
-const sysFchown = bind<(fd: number, uid: number, gid: number) => number>(
-	'int fchown(int fd, unsigned int uid, unsigned int gid)',
 );
 const sysFchownat = bind<(dirfd: number, path: CString, uid: number, gid: number, flags: number) => number>(
 	'int fchownat(int dirfd, const void *path, unsigned int uid, unsigned int gid, int flags)',
@@ -30,13 +26,6 @@ export type TimeChange = {readonly sec: bigint; readonly nsec: number} | 'now' |
 /** Special values of tv_nsec, from linux/stat.h. */
 const UTIME_NOW = 0x3fffffff;
 const UTIME_OMIT = 0x3ffffffe;
-const timesBuffer = Buffer.alloc(32);
-
-const putTime = (time: TimeChange, at: number): void => {
-	timesBuffer.writeBigInt64LE(typeof time === 'string' ? 0n : time.sec, at);
-	const nsec = time === 'now' ? UTIME_NOW : time === 'omit' ? UTIME_OMIT : time.nsec;
-	timesBuffer.writeBigInt64LE(BigInt(nsec), at + 8);
-};
 
 /** Returns the current time with random digits below the millisecond, so that two calls give different values. */
 export const makeUniqueTime = (): TimeChange => {
@@ -46,21 +35,18 @@ export const makeUniqueTime = (): TimeChange => {
 
 /** Allocates the two `struct timespec` for utimensat(2). */
 export const encodeTimes = (atime: TimeChange, mtime: TimeChange): Buffer => {
-	putTime(atime, 0);
-	putTime(mtime, 16);
-	return Buffer.from(timesBuffer);
+	const times = Buffer.allocUnsafe(32);
+	for (const [i, time] of [atime, mtime].entries()) {
+		const nsec = time === 'now' ? UTIME_NOW : time === 'omit' ? UTIME_OMIT : time.nsec;
+		times.writeBigInt64LE(typeof time === 'string' ? 0n : time.sec, 16 * i);
+		times.writeBigInt64LE(BigInt(nsec), 16 * i + 8);
+	}
+	return times;
 };
-
-/** Changes the mode of an open file. See fchmod(2). */
-export const fchmod = (fd: number, mode: number): 0 | Errno => checkedStatus(sysFchmod(fd, mode));
 
 /** Changes the mode of a path, following symbolic links. See fchmodat(2). */
 export const fchmodat = (dirfd: number, path: CString, mode: number): 0 | Errno =>
 	checkedStatus(sysFchmodat(dirfd, path, mode, 0));
-
-/** Changes the owner and group of an open file. KEEP_ID leaves either unchanged. See fchown(2). */
-export const fchown = (fd: number, uid: number, gid: number): 0 | Errno =>
-	checkedStatus(sysFchown(fd, uid, gid));
 
 /**
  * Changes the owner and group of a path. See fchownat(2).
@@ -79,18 +65,11 @@ export const utimensat = (
 	atime: TimeChange,
 	mtime: TimeChange,
 	flags: number,
-): 0 | Errno => {
-	putTime(atime, 0);
-	putTime(mtime, 16);
-	return checkedStatus(sysUtimensat(dirfd, path, timesBuffer, flags));
-};
+): 0 | Errno => checkedStatus(sysUtimensat(dirfd, path, encodeTimes(atime, mtime), flags));
 
 /** Sets the timestamps of an open file, which must not be an O.PATH descriptor. See futimens(3). */
-export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): 0 | Errno => {
-	putTime(atime, 0);
-	putTime(mtime, 16);
-	return checkedStatus(sysFutimens(fd, timesBuffer));
-};
+export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): 0 | Errno =>
+	checkedStatus(sysFutimens(fd, encodeTimes(atime, mtime)));
 
 export const STATFS_SIZE = 120;
 /** Byte offsets in `struct statfs` on 64-bit architectures (asm-generic/statfs.h). All fields have 64 bits. */
@@ -102,10 +81,8 @@ export const STATFS = {
 	bavail: 32,
 	files: 40,
 	ffree: 48,
-	fsid: 56,
 	namelen: 64,
 	frsize: 72,
-	flags: 80,
 } as const;
 
 /** FUSE_SUPER_MAGIC of linux/magic.h: `type` of every FUSE filesystem, a GlusterFS mount among them. */

@@ -9,7 +9,7 @@ import {
 	type CString,
 	cstring,
 	type Int64,
-	syscallNumber,
+	bindSyscall,
 } from './libc.ts';
 
 /**
@@ -75,8 +75,9 @@ const sysCopyFileRange = bind<
 export const openat = (dirfd: number, path: CString, flags: number, mode = 0): number =>
 	checked(sysOpenat(dirfd, path, flags, mode));
 
-const sysOpenat2 = bind<(number: Int64, dirfd: Int64, path: CString, how: Buffer, size: Int64) => Int64>(
-	'int64_t syscall(int64_t number, int64_t dirfd, const void *path, const void *how, int64_t size)',
+const sysOpenat2 = bindSyscall<[dirfd: number, path: CString, how: Buffer, size: number]>(
+	'openat2',
+	'int64_t dirfd, const void *path, const void *how, int64_t size',
 );
 
 /** RESOLVE_NO_XDEV, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH of linux/openat2.h. */
@@ -91,11 +92,9 @@ const openHowBuffer = Buffer.alloc(24);
  * @see openat2(2)
  */
 export const openWithin = (dirfd: number, path: CString, flags: number): number => {
-	const number = syscallNumber('openat2');
-	if (number === undefined) return Errno.ENOSYS;
 	openHowBuffer.writeBigUInt64LE(BigInt(flags), 0);
 	openHowBuffer.writeBigUInt64LE(BigInt(RESOLVE_WITHIN), 16);
-	return checked(sysOpenat2(number, dirfd, path, openHowBuffer, openHowBuffer.length));
+	return sysOpenat2(dirfd, path, openHowBuffer, openHowBuffer.length);
 };
 
 /** Closes a descriptor. Never retry: Linux frees it even when the result is EINTR or EIO. */
@@ -159,6 +158,15 @@ const sysDup = bind<(fd: number) => number>('int dup(int fd)');
 
 /** Returns a second descriptor for the same open file. See dup(2). */
 export const dup = (fd: number): number => checked(sysDup(fd));
+
+/** Returns a descriptor that refers to a process. See pidfd_open(2). */
+export const pidfdOpen = bindSyscall<[pid: number, flags: 0]>('pidfdOpen', 'int64_t pid, int64_t flags');
+
+/** Duplicates a descriptor of another process into this one. See pidfd_getfd(2). */
+export const pidfdGetfd = bindSyscall<[pidfd: number, fd: number, flags: 0]>(
+	'pidfdGetfd',
+	'int64_t pidfd, int64_t fd, int64_t flags',
+);
 
 /** Triggers the filesystem's flush by closing a duplicate of the descriptor. FUSE sends FLUSH on each close(2). */
 export const flush = (fd: number): 0 | Errno => {

@@ -103,7 +103,6 @@ const SYSCALLS = {
 	x64: {
 		getdents64: 217,
 		setgroups: 116,
-		gettid: 186,
 		openat2: 437,
 		pidfdOpen: 434,
 		pidfdGetfd: 438,
@@ -114,7 +113,6 @@ const SYSCALLS = {
 	arm64: {
 		getdents64: 61,
 		setgroups: 159,
-		gettid: 178,
 		openat2: 437,
 		pidfdOpen: 434,
 		pidfdGetfd: 438,
@@ -129,13 +127,28 @@ export const syscallNumber = (name: keyof (typeof SYSCALLS)['x64']): number | un
 	return table?.[name];
 };
 
+/**
+ * Binds a system call through syscall(2). On an unsupported architecture it returns -ENOSYS.
+ * @param parameters In C. Each must have 64 bits.
+ */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- as for `bind`
+export const bindSyscall = <A extends readonly unknown[]>(
+	name: Parameters<typeof syscallNumber>[0],
+	parameters: string,
+): ((...args: A) => number) => {
+	const call = bind<(number: number, ...args: unknown[]) => Int64>(
+		`int64_t syscall(int64_t number, ${parameters})`,
+	);
+	const number = syscallNumber(name) ?? -1;
+	return (...args) => checked(call(number, ...args));
+};
+
 /** The `dirfd` for the current directory. HekaFS uses it only with absolute paths. */
 export const AT_FDCWD = -100;
 /** Flags of `*at` calls, from linux/fcntl.h: the same on every architecture. */
 export const AT = {
 	SYMLINK_NOFOLLOW: 0x100,
 	REMOVEDIR: 0x200,
-	SYMLINK_FOLLOW: 0x400,
 	NO_AUTOMOUNT: 0x800,
 	EMPTY_PATH: 0x1000,
 	STATX_FORCE_SYNC: 0x2000,

@@ -17,20 +17,10 @@ const sysUmount2 = bind<(target: CString, flags: number) => number>(
 );
 
 /** Flags of mount(2), linux/mount.h. */
-export const MS = {
-	RDONLY: 1,
-	NOSUID: 2,
-	NODEV: 4,
-	NOEXEC: 8,
-	REMOUNT: 32,
-	NOATIME: 1024,
-	BIND: 4096,
-	REC: 16384,
-	PRIVATE: 1 << 18,
-} as const;
+export const MS = {NOSUID: 2, NODEV: 4, NOEXEC: 8} as const;
 
 /** Flags of umount2(2). DETACH unmounts lazily: the path is freed at once, the filesystem after its last use. */
-export const MNT = {FORCE: 1, DETACH: 2, EXPIRE: 4} as const;
+export const MNT = {FORCE: 1, DETACH: 2} as const;
 /** umount2: do not follow a symbolic link at the end of the path. */
 export const UMOUNT_NOFOLLOW = 8;
 

@@ -3,7 +3,7 @@
  * negative errno.
  */
 import {Errno} from './errno.ts';
-import {bind, checked, checkedStatus, type CString, type Int64, syscallNumber} from './libc.ts';
+import {bind, checked, checkedStatus, type CString, type Int64, bindSyscall} from './libc.ts';
 
 const sysReadlinkat = bind<(dirfd: number, path: CString, into: Buffer, size: number) => Int64>(
 	'int64_t readlinkat(int dirfd, const void *path, void *into, size_t size)',
@@ -28,7 +28,7 @@ const sysRenameat2 = bind<
 >('int renameat2(int fromDir, const void *from, int toDir, const void *to, unsigned int flags)');
 
 /** Flags of renameat2(2). */
-export const RENAME = {NOREPLACE: 1, EXCHANGE: 2, WHITEOUT: 4} as const;
+export const RENAME = {NOREPLACE: 1, EXCHANGE: 2} as const;
 
 /**
  * Reads the target of a symbolic link into `into`, and returns its length. See readlinkat(2).
@@ -55,7 +55,7 @@ export const symlinkat = (target: CString, dirfd: number, path: CString): 0 | Er
 
 /**
  * Creates a hard link. See linkat(2).
- * @param flags AT.SYMLINK_FOLLOW, AT.EMPTY_PATH, or 0 to link a symbolic link itself.
+ * @param flags AT.EMPTY_PATH, or 0 to link a symbolic link itself.
  */
 export const linkat = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
 	checkedStatus(sysLinkat(fromDir, from, toDir, to, flags));
@@ -68,8 +68,9 @@ export const unlinkat = (dirfd: number, path: CString, flags = 0): 0 | Errno =>
 export const renameat2 = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
 	checkedStatus(sysRenameat2(fromDir, from, toDir, to, flags));
 
-const sysGetdents64 = bind<(number: Int64, fd: Int64, into: Buffer, size: Int64) => Int64>(
-	'int64_t syscall(int64_t number, int64_t fd, void *into, int64_t size)',
+const sysGetdents64 = bindSyscall<[fd: number, into: Buffer, size: number]>(
+	'getdents64',
+	'int64_t fd, void *into, int64_t size',
 );
 
 /**
@@ -88,10 +89,7 @@ export const DIRENT64 = {
 export const DT = {UNKNOWN: 0, FIFO: 1, CHR: 2, DIR: 4, BLK: 6, REG: 8, LNK: 10, SOCK: 12} as const;
 
 /** Reads raw directory records. Returns the number of bytes stored in `into`, 0 at the end, or a negative errno. */
-export const getdents64 = (fd: number, into: Buffer): number => {
-	const number = syscallNumber('getdents64');
-	return number === undefined ? Errno.ENOSYS : checked(sysGetdents64(number, fd, into, into.length));
-};
+export const getdents64 = (fd: number, into: Buffer): number => sysGetdents64(fd, into, into.length);
 
 /** The most bytes after the name's last byte in a record: its NUL and the padding to 8. */
 const NAME_PADDING_MAX = 8;

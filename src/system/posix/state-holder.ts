@@ -5,8 +5,8 @@
  */
 import {closeSync, openSync, readSync} from 'node:fs';
 import {Errno, ignoreSystemError} from './errno.ts';
-import {close} from './files.ts';
-import {getBufferAddress, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
+import {close, pidfdOpen, pidfdGetfd} from './files.ts';
+import {getBufferAddress, bind, checked, cstring, type CString, nativeMemory} from './libc.ts';
 import {readStartTicks} from './process-status.ts';
 
 /** linux/sched.h and asm-generic/signal.h */
@@ -35,9 +35,6 @@ const sysSigmask = bind<(how: number, set: Buffer, old: Buffer | null) => number
 );
 const sysWaitpid = bind<(pid: number, status: Buffer | null, options: number) => number>(
 	'int waitpid(int pid, void *status, int options)',
-);
-const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
-	'long syscall(long number, long first, long second, long third)',
 );
 
 /** The holder's stack, and the mutex on which it blocks. */
@@ -111,7 +108,7 @@ export class CrashedProcess implements Disposable {
 	/** @throws Error if the holder has exited or cannot be accessed. */
 	constructor(holderPid: number) {
 		this.#memoryFd = openSync(`/proc/${holderPid}/mem`, 'r');
-		this.#pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, holderPid, 0, 0));
+		this.#pidfd = pidfdOpen(holderPid, 0);
 	}
 
 	/**
@@ -132,7 +129,7 @@ export class CrashedProcess implements Disposable {
 	 * @returns The new descriptor, or a negative errno.
 	 */
 	duplicateDescriptor(fd: number): number {
-		return checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, this.#pidfd, fd, 0));
+		return pidfdGetfd(this.#pidfd, fd, 0);
 	}
 
 	[Symbol.dispose](): void {

@@ -11,7 +11,6 @@ export const STATX_SIZE = 256;
 export const STATX = {
 	mask: 0, // u32
 	blksize: 4, // u32
-	attributes: 8, // u64
 	nlink: 16, // u32
 	uid: 20, // u32
 	gid: 24, // u32
@@ -19,7 +18,6 @@ export const STATX = {
 	ino: 32, // u64
 	size: 40, // u64
 	blocks: 48, // u64, of 512 bytes
-	attributesMask: 56, // u64
 	atimeSec: 64, // s64
 	atimeNsec: 72, // u32
 	btimeSec: 80, // s64

@@ -5,8 +5,8 @@
 import {readdirSync, readlinkSync} from 'node:fs';
 import {SocketAddress} from 'node:net';
 import {type Errno, isErrno, ignoreSystemError} from './errno.ts';
-import {close} from './files.ts';
-import {bind, checked, syscallNumber} from './libc.ts';
+import {close, pidfdOpen, pidfdGetfd} from './files.ts';
+import {bind} from './libc.ts';
 import {readFileOrEmpty} from './process-status.ts';
 
 export interface TcpSocket {
@@ -115,9 +115,6 @@ const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int 
 const sysGetsockopt = bind<
 	(fd: number, level: number, name: number, value: Buffer, length: Uint32Array) => number
 >('int getsockopt(int fd, int level, int name, void *value, uint32_t *length)');
-const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
-	'long syscall(long number, long first, long second, long third)',
-);
 
 /**
  * Runs `use` on a duplicate of another process's socket, unless the process no longer has it. Needs Linux 5.6 and
@@ -127,9 +124,9 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
 const withSocket = (pid: number, inode: number, use: (fd: number) => void): 0 | Errno => {
 	const remoteFd = listSocketDescriptors(pid)?.get(inode);
 	if (remoteFd === undefined) return 0;
-	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
+	const pidfd = pidfdOpen(pid, 0);
 	if (isErrno(pidfd)) return pidfd;
-	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, remoteFd, 0));
+	const fd = pidfdGetfd(pidfd, remoteFd, 0);
 	close(pidfd);
 	if (isErrno(fd)) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
 	// The process may have reused the descriptor's number meanwhile.

@@ -4,8 +4,6 @@ import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {
-	fchmod,
-	fchown,
 	fstatfs,
 	futimens,
 	getInodeFlags,
@@ -13,8 +11,10 @@ import {
 	STATFS,
 	STATFS_SIZE,
 	utimensat,
+	fchmodat,
+	fchownat,
 } from '../../../../src/system/posix/attributes.ts';
-import {gettid, setfsuid} from '../../../../src/system/posix/credentials.ts';
+import {setfsuid} from '../../../../src/system/posix/credentials.ts';
 import {
 	DIRENT64,
 	DT,
@@ -180,8 +180,8 @@ test('sets timestamps, modes and owners, and reads them back with statx', t => {
 	t.is(stat.readBigInt64LE(STATX.mtimeSec), 1n << 33n);
 	t.is(stat.readUInt32LE(STATX.mtimeNsec), 987654321);
 	t.is(futimens(fd, 'omit', 'now'), 0);
-	t.is(fchmod(fd, 0o4751), 0);
-	t.is(fchown(fd, KEEP_ID, KEEP_ID), 0);
+	t.is(fchmodat(root, cstring('times'), 0o4751), 0);
+	t.is(fchownat(fd, EMPTY_PATH, KEEP_ID, KEEP_ID, AT.EMPTY_PATH), 0);
 	t.is(statx(fd, EMPTY_PATH, AT.EMPTY_PATH, stat), 0);
 	t.is(stat.readBigInt64LE(STATX.atimeSec), -5n);
 	const real = fs.statSync(path.join(directory, 'times'), {bigint: true});
@@ -253,8 +253,7 @@ test('getdents64 lists every entry with its type', t => {
 	close(fd);
 });
 
-test('reads the thread ID, the filesystem uid and inode flags', t => {
-	t.true(gettid() > 0);
+test('reads the filesystem uid and inode flags', t => {
 	t.is(setfsuid(0xffffffff), process.getuid?.() ?? -1);
 	const fd = create('flags');
 	const flags = getInodeFlags(fd);
