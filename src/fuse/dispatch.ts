@@ -14,6 +14,7 @@ import {
 	type OpenReply,
 	type SetAttr,
 	RETRY_LATER,
+	type CreateReply,
 } from './filesystem.ts';
 import {
 	ENTRY_OUT_SIZE,
@@ -281,12 +282,10 @@ export class Dispatcher {
 	 */
 	undo(result: number): void {
 		if (result < 0) return;
-		const {opcode} = this.request;
 		if (this.grantedNodeid !== 0 || this.grantedHandle >= 0)
 			this.ops.undo({
 				...(this.grantedNodeid !== 0 && {nodeid: this.grantedNodeid}),
 				...(this.grantedHandle >= 0 && {fh: this.grantedHandle}),
-				...(opcode === OPCODE.OPENDIR && {directory: true}),
 			});
 		if (this.grantedLock)
 			this.ops.setlk(this.caller, this.request.nodeid, {
@@ -326,7 +325,7 @@ export class Dispatcher {
 	}
 
 	/** Encodes the reply to CREATE or TMPFILE. Returns the payload size, or passes a negative errno through. */
-	encodeCreate(value: ReturnType<FilesystemOps['create']>): number {
+	encodeCreate(value: CreateReply | Errno): number {
 		if (isErrno(value)) return value;
 		this.encodeEntry(value.entry);
 		this.grantedHandle = value.open.fh;

@@ -53,6 +53,12 @@ export interface OpenReply {
 	readonly openFlags: number;
 }
 
+/** The reply to CREATE and TMPFILE. */
+export interface CreateReply {
+	readonly entry: Entry;
+	readonly open: OpenReply;
+}
+
 /** SETATTR: only the fields that are present change. Times in seconds (64-bit signed) and nanoseconds, or 'now'. */
 export interface SetAttr {
 	readonly fh: number | undefined;
@@ -147,7 +153,7 @@ export interface FilesystemOps {
 		flags: number,
 		mode: number,
 		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
+	): CreateReply | Errno;
 	/** Reads up to `into.length` bytes, and returns the number read. */
 	read(
 		caller: Caller,
@@ -202,13 +208,7 @@ export interface FilesystemOps {
 		to: {readonly nodeid: number; readonly fh: number; readonly offset: bigint},
 		length: bigint,
 	): number | Errno;
-	tmpfile(
-		caller: Caller,
-		parent: number,
-		flags: number,
-		mode: number,
-		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
+	tmpfile(caller: Caller, parent: number, flags: number, mode: number, umask: number): CreateReply | Errno;
 	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | Errno;
 	/**
 	 * Acquires or releases a lock without waiting. The FUSE layer implements SETLKW by retrying this call.
@@ -220,5 +220,5 @@ export interface FilesystemOps {
 	 * Releases the lookup reference (`nodeid`) and the open handle (`fh`) of a reply that was not delivered, because the
 	 * request was interrupted or timed out.
 	 */
-	undo(granted: {readonly nodeid?: number; readonly fh?: number; readonly directory?: boolean}): void;
+	undo(granted: {readonly nodeid?: number; readonly fh?: number}): void;
 }

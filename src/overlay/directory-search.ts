@@ -5,12 +5,11 @@ import {Errno, isErrno} from '../system/posix/errno.ts';
 import {close, O} from '../system/posix/files.ts';
 import {cstring, type CString} from '../system/posix/libc.ts';
 import {DIRENT64, DT, getdents64, parseDirents} from '../system/posix/names.ts';
+import {DEPTH_MAX} from '../system/backing/beneath.ts';
 
 const {ENOENT, ENOTDIR, ELOOP, ESTALE} = Errno;
 
 const CHUNK_BYTES = 65536;
-/** PATH_MAX / 2, the maximum path depth. */
-const DEPTH_MAX = 2048;
 
 /** What a search looks for. */
 export interface DirectorySearch {

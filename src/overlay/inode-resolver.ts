@@ -5,18 +5,19 @@
 import {HiddenDirectoryCheck} from '../gluster/hidden-directories.ts';
 import {mayBeStale, STAT_ATTEMPTS} from '../gluster/stale-attributes.ts';
 import {isListed} from '../system/backing/open-or-create.ts';
+import {DEPTH_MAX} from '../system/backing/beneath.ts';
 import {METADATA_DIRECTORY} from '../store/lease/protocol.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {Errno, isErrno} from '../system/posix/errno.ts';
 import {close, O, openat} from '../system/posix/files.ts';
 import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
 import {DIRENT64, getdents64, parseDirents} from '../system/posix/names.ts';
-import {STATX, statx, STATX_BASIC_STATS, STATX_SIZE} from '../system/posix/statx.ts';
+import {STATX, statx, STATX_BASIC_STATS, STATX_SIZE, S_IFDIR} from '../system/posix/statx.ts';
 import {type DirectorySearch, searchDirectories} from './directory-search.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './tables/directory-fds.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
-import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
+import {newIdentity, readIdentity} from './tables/identity.ts';
 import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
 import {reopen, procFdPath, closeAfter} from '../system/posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
@@ -29,8 +30,6 @@ const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;
  * never update (`noatime` in src/gluster/volfile.ts). The kernel fills in the field anyway.
  */
 const MASK = (STATX_BASIC_STATS & ~0x20) | 0x800;
-/** PATH_MAX / 2, the maximum path depth. Also ends the walk if a stale table contains a directory cycle. */
-const DEPTH_MAX = 2048;
 /** Attempts to resolve a file that is being renamed concurrently. */
 const TRIES = 3;
 

@@ -23,13 +23,14 @@ import {type Clock, pollUntil} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
+import {S_IFDIR} from '../system/posix/statx.ts';
+import {formatIno} from '../system/backing/files.ts';
 import {type Validation, handleValidationMessage} from './validation/validator-client.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
 import {GenerationRoot, SpareRootThread} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
-import {S_IFDIR} from './tables/identity.ts';
 import {resolvePath} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type OverlayLayout, locateTables} from './handover/state-takeover.ts';
@@ -369,10 +370,7 @@ class MountedOverlay implements Overlay {
 
 	getBackingFile(nodeid: number): BackingFileInfo {
 		const {inodes, inoOf} = this.#tables;
-		return {
-			ino: inoOf(nodeid).toString(16).padStart(16, '0'),
-			isDirectory: inodes.getType(nodeid) === S_IFDIR,
-		};
+		return {ino: formatIno(inoOf(nodeid)), isDirectory: inodes.getType(nodeid) === S_IFDIR};
 	}
 
 	listKnownNames(nodeid: number): readonly Uint8Array[] {

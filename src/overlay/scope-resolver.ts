@@ -5,10 +5,10 @@
 import {type Scope, computeScope, WHOLE_TREE} from '../store/lease/protocol.ts';
 import {countLinks} from '../store/mirror/record.ts';
 import {Errno} from '../system/posix/errno.ts';
-import {getFileType, STATX_SIZE} from '../system/posix/statx.ts';
+import {getFileType, STATX_SIZE, S_IFDIR} from '../system/posix/statx.ts';
 import {type InodeResolver, statAt} from './inode-resolver.ts';
 import {type CurrentRoot, mirrorSerial} from './tables/current-root.ts';
-import {S_IFDIR, readIdentity, newIdentity} from './tables/identity.ts';
+import {readIdentity, newIdentity} from './tables/identity.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {type InodeScopes, type Placement} from './tables/inode-scopes.ts';
 import {type InodeTable} from './tables/inode-table.ts';

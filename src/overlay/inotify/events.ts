@@ -3,6 +3,7 @@
  */
 import {type JournalRecord} from '../../store/journal/format.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {S_IFDIR, S_IFMT} from '../../system/posix/statx.ts';
 
 /**
  * A change to replay. `appear`, `vanish` and `move` change directory entries. The others raise these inotify events:
@@ -21,9 +22,6 @@ export type ReplayEvent =
 			readonly ino: string | null;
 	  }
 	| {readonly kind: 'move'; readonly path: BytePath; readonly to: BytePath; readonly isDirectory: boolean};
-
-const S_IFMT = 0o170000;
-const S_IFDIR = 0o040000;
 
 /** Converts a journal record into events. A failed operation has none. */
 export const recordToEvents = ({

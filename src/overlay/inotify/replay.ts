@@ -29,14 +29,7 @@ const CLOCK_SKEW_MS = 10_000;
 /** The internal metadata directory in the root, which clients cannot see. */
 const METADATA_DIRECTORY = '.hekafs';
 
-/** A file that has a watch of its own, rather than only one on its directory. */
-interface WatchedFile {
-	/** 16 hexadecimal digits. */
-	readonly ino: string;
-	readonly isDirectory: boolean;
-}
-
-const createVanishEvent = (path: BytePath, watched: WatchedFile | undefined): ReplayEvent => ({
+const createVanishEvent = (path: BytePath, watched: BackingFileInfo | undefined): ReplayEvent => ({
 	kind: 'vanish',
 	path,
 	isDirectory: watched?.isDirectory ?? false,
@@ -54,7 +47,7 @@ const createVanishEvent = (path: BytePath, watched: WatchedFile | undefined): Re
 export const inferMissedEvents = async (
 	files: Pick<JournalFiles, 'entries'>,
 	directory: BytePath,
-	known: ReadonlyMap<BytePath, WatchedFile | undefined>,
+	known: ReadonlyMap<BytePath, BackingFileInfo | undefined>,
 	sinceMs: number,
 ): Promise<readonly ReplayEvent[]> => {
 	const entries = await files.entries(pathToBytes(directory));

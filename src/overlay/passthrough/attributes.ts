@@ -15,7 +15,7 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {ftruncate, O} from '../../system/posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {STATX} from '../../system/posix/statx.ts';
+import {STATX, S_IFDIR, S_IFLNK} from '../../system/posix/statx.ts';
 import {
 	getxattr,
 	isUserVisibleXattr,
@@ -27,7 +27,6 @@ import {
 import {type ThreadContext} from '../context.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {isLost, idempotent} from '../guard.ts';
-import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor, statCached} from '../inode-resolver.ts';
 import {procFdPath, reopen, closeAfter} from '../../system/posix/blocking.ts';

@@ -1,19 +1,25 @@
 /** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing filesystem. */
 import {release} from 'node:os';
-import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
+import {
+	type Caller,
+	type Entry,
+	type FilesystemOps,
+	type OpenReply,
+	type CreateReply,
+} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {countLinks} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, fdatasync, fsync, O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
-import {STATX} from '../../system/posix/statx.ts';
+import {S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
-import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
+import {newIdentity, readIdentity} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
@@ -26,7 +32,6 @@ type FileOperations = Pick<
 	FilesystemOps,
 	'open' | 'create' | 'tmpfile' | 'flush' | 'release' | 'fsync' | 'fsyncdir'
 >;
-type CreateReply = Exclude<ReturnType<FilesystemOps['create']>, number>;
 
 /** Attempts of a CREATE that races with another node creating and removing the name. */
 const TRIES = 8;
@@ -176,7 +181,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		if (isErrno(found)) return resolver.confirmEnoent(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
-		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
+		const isFile = getFileType(ctx.statx) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types.
 		const checked =
 			result ||

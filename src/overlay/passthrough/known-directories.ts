@@ -4,11 +4,10 @@
  */
 import {type Entry} from '../../fuse/filesystem.ts';
 import {getIno} from '../../store/mirror/record.ts';
-import {getFileType} from '../../system/posix/statx.ts';
+import {getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {S_IFDIR} from '../tables/identity.ts';
 
 const ENTRIES_MAX = 1024;
 /** A change that bypasses the overlay does not end the period. */

@@ -4,14 +4,13 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O, openat} from '../../system/posix/files.ts';
 import {AT, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../system/posix/names.ts';
-import {decodeStatx, STATX, type StatxSummary} from '../../system/posix/statx.ts';
+import {decodeStatx, STATX, type StatxSummary, S_IFDIR, getFileType} from '../../system/posix/statx.ts';
 import {closeAfter} from '../../system/posix/blocking.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
-import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock} from './cluster-lock.ts';
@@ -172,7 +171,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	const describeFile = (found: 0 | Errno): FileAtName | Errno => {
 		if (isErrno(found) && isLost(found)) return found;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
-		const isDirectory = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
+		const isDirectory = getFileType(ctx.statx) === S_IFDIR;
 		return {
 			ino: ctx.statx.readBigUInt64LE(STATX.ino),
 			nodeid: ctx.findNodeid(),

@@ -12,7 +12,7 @@ import {
 	type FilesystemOps,
 } from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
 import {
 	decodeReplayCommand,
 	REPLAY_MODES,
@@ -21,7 +21,6 @@ import {
 	type ReplayCommand,
 } from '../inotify/protocol.ts';
 import {HANDLES_MAX} from '../tables/handle-layout.ts';
-import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeTable} from '../tables/inode-table.ts';
 import {opensForWriting} from '../mutating.ts';
@@ -269,9 +268,8 @@ export const withReplay = (ops: FilesystemOps, parts: ReplayStageParts): Filesys
 		forget(nodeid, count) {
 			if (!isPlaceholder(nodeid)) ops.forget(nodeid, count);
 		},
-		undo({nodeid, fh, ...rest}) {
+		undo({nodeid, fh}) {
 			ops.undo({
-				...rest,
 				...(nodeid !== undefined && !isPlaceholder(nodeid) && {nodeid}),
 				...(fh !== undefined && fh !== REPLAY_HANDLE && {fh}),
 			});

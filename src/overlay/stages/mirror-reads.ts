@@ -9,14 +9,13 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
 import {DT} from '../../system/posix/names.ts';
-import {getFileType} from '../../system/posix/statx.ts';
+import {getFileType, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {type BytePath, joinPath, toBytePath, getParentPath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {ListedNames, hashName} from '../passthrough/listed-names.ts';
 import {LEASED_MIRROR, mirrorSerial} from '../tables/current-root.ts';
 import {type Handle} from '../tables/handle-layout.ts';
-import {S_IFDIR, S_IFLNK, S_IFREG} from '../tables/identity.ts';
 import {type Dentry, NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {hasSameAccess, type RecentFiles} from '../tables/recent-files.ts';
 

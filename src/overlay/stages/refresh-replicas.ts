@@ -9,12 +9,12 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {lseek} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR} from '../../system/posix/statx.ts';
 import {getxattr} from '../../system/posix/xattr.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {newIdentity, readIdentity, S_IFDIR} from '../tables/identity.ts';
+import {newIdentity, readIdentity} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 
 const {ENOENT, ENOTCONN, ESTALE} = Errno;

@@ -7,10 +7,9 @@ import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type MirrorReader} from '../../store/mirror/reader.ts';
 import {getIno, getSize, isSameVersion, normalizeStatx} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {getFileType} from '../../system/posix/statx.ts';
+import {getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
-import {S_IFDIR} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeLocation, resolvePath} from '../tables/inode-table.ts';
 

@@ -18,6 +18,7 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, createMemoryFile, lseek, O, pread, pwrite} from '../../system/posix/files.ts';
 import {toCString} from '../../system/posix/libc.ts';
 import {getxattr} from '../../system/posix/xattr.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {type BytePath, splitNames} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
 import {statDescriptor} from '../inode-resolver.ts';
@@ -25,7 +26,7 @@ import {opensForWriting} from '../mutating.ts';
 import {listSupportedXattrs} from '../passthrough/attributes.ts';
 import {mirrorSerial} from '../tables/current-root.ts';
 import {DETACHED, type Handle} from '../tables/handle-layout.ts';
-import {newIdentity, readIdentity, S_IFDIR, S_IFLNK, S_IFREG} from '../tables/identity.ts';
+import {newIdentity, readIdentity} from '../tables/identity.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {getRecordedXattr, listRecordedXattrs} from './mirror-reads.ts';
 

@@ -3,9 +3,8 @@
  * memory (invariant P5).
  */
 import type {Errno} from '../../system/posix/errno.ts';
-import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR} from '../../system/posix/statx.ts';
 import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
-import {S_IFDIR} from './identity.ts';
 import {SharedLock} from '../../system/util/shared-lock.ts';
 
 // This bit marks generations that stand for the mirror (src/store/mirror/) instead of a mount. No descriptor belongs to

@@ -1,14 +1,8 @@
 /** The identity of a file in the backing filesystem, taken from its attributes. */
-import {STATX} from '../../system/posix/statx.ts';
+import {STATX, getFileType} from '../../system/posix/statx.ts';
 
 /** STATX_BTIME, linux/stat.h: the birth time is valid. */
 const STATX_BTIME = 0x800;
-/** Mask for the file type in a mode. The S_IF* values are an enumeration, not flags. */
-export const S_IFMT = 0o170000;
-
-export const S_IFDIR = 0o040000;
-export const S_IFREG = 0o100000;
-export const S_IFLNK = 0o120000;
 
 /**
  * Inode number (as two 32-bit halves), file type, and a hash of the birth time if the backing filesystem has one. Local
@@ -28,7 +22,7 @@ export interface FileIdentity {
 export const readIdentity = (attributes: Buffer, into: FileIdentity): FileIdentity => {
 	into.inoLow = attributes.readInt32LE(STATX.ino);
 	into.inoHigh = attributes.readInt32LE(STATX.ino + 4);
-	into.type = attributes.readUInt16LE(STATX.mode) & S_IFMT;
+	into.type = getFileType(attributes);
 	into.birth =
 		(attributes.readUInt32LE(STATX.mask) & STATX_BTIME) === 0
 			? 0

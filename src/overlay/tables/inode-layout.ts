@@ -1,5 +1,5 @@
 /** The layout of the inode table in shared memory. */
-import {S_IFDIR} from './identity.ts';
+import {S_IFDIR} from '../../system/posix/statx.ts';
 
 /** FUSE_ROOT_ID; the root has no name, is never freed and takes no references. */
 export const ROOT_NODEID = 1;

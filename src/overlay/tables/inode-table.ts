@@ -1,7 +1,7 @@
 /** The inode table, shared by all threads. Maps FUSE node IDs to backing inodes and their last known names. */
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {msSince, steadyMs} from '../../system/util/steady-clock.ts';
-import {type FileIdentity, S_IFDIR, sameIdentity} from './identity.ts';
+import {type FileIdentity, sameIdentity} from './identity.ts';
 import {
 	addLookups,
 	BIRTH,
@@ -35,6 +35,8 @@ import {
 	WORDS_WITH_BUCKET,
 } from './inode-layout.ts';
 import {SharedLock} from '../../system/util/shared-lock.ts';
+import {S_IFDIR} from '../../system/posix/statx.ts';
+import {DEPTH_MAX} from '../../system/backing/beneath.ts';
 import {Slab} from './slab.ts';
 
 /** Serialized form of an inode, for the next hekafsd. */
@@ -478,8 +480,6 @@ export class InodeTable {
 	}
 }
 
-/** PATH_MAX / 2, the maximum path depth. */
-const DEPTH_MAX = 2048;
 const SLASH = Buffer.from('/');
 
 /** Identifies either the inode `nodeid` or, if `name` is given, that entry in the directory `nodeid`. */

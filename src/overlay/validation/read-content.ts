@@ -4,12 +4,20 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O, openat, pread} from '../../system/posix/files.ts';
 import {cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {decodeStatx, STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {
+	decodeStatx,
+	STATX,
+	STATX_SIZE,
+	S_IFDIR,
+	S_IFLNK,
+	S_IFMT,
+	S_IFREG,
+	getFileType,
+} from '../../system/posix/statx.ts';
 import {readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
-import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
 import {reopen, procFdPath, readNames, closeAfter} from '../../system/posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
@@ -163,7 +171,7 @@ class TreeReader {
 	#visit(fd: number, suffix: Buffer, depth: number): 0 | Errno {
 		const result = statDescriptor(fd, this.#statx);
 		if (isErrno(result)) return result;
-		const type = this.#statx.readUInt16LE(STATX.mode) & S_IFMT;
+		const type = getFileType(this.#statx);
 		if (type === S_IFREG && this.#wanted(suffix)) {
 			const content = reopenAndRead(fd);
 			if (isErrno(content)) return content;

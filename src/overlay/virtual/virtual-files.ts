@@ -20,13 +20,12 @@ import {reasonFor} from '../../membership/reasons.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {DT} from '../../system/posix/names.ts';
-import {STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFDIR, S_IFREG} from '../../system/posix/statx.ts';
 import {type FailedCalls} from '../tables/failed-calls.ts';
 import {type StatusBuffer} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
 import {type Guard} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
-import {S_IFDIR, S_IFREG} from '../tables/identity.ts';
 import {NAME_MAX, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {
 	CONTROL_COMMANDS,

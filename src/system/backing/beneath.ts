@@ -10,7 +10,7 @@ import {toBytePath} from '../util/byte-path.ts';
 
 /** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
-/** Maximum number of path components: PATH_MAX / 2. */
+/** Maximum number of path components: PATH_MAX / 2. It also ends a walk through a stale table with a directory cycle. */
 export const DEPTH_MAX = 2048;
 
 /**

@@ -213,7 +213,7 @@ test('undo rolls back exactly what the reply granted', t => {
 	};
 	t.deepEqual(undone(OPCODE.LOOKUP, Buffer.from('a\0')), [{nodeid: 42}]);
 	t.deepEqual(undone(OPCODE.OPEN, Buffer.alloc(8)), [{fh: 7}]);
-	t.deepEqual(undone(OPCODE.OPENDIR, Buffer.alloc(8)), [{fh: 7, directory: true}]);
+	t.deepEqual(undone(OPCODE.OPENDIR, Buffer.alloc(8)), [{fh: 7}]);
 	t.deepEqual(undone(OPCODE.CREATE, Buffer.from(`${'\0'.repeat(16)}a\0`)), [{nodeid: 42, fh: 7}]);
 	t.deepEqual(undone(OPCODE.GETATTR, Buffer.alloc(16)), []);
 	const lock = Buffer.alloc(48);

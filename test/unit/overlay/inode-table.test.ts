@@ -2,7 +2,7 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import fc from 'fast-check';
-import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {type FileIdentity} from '../../../src/overlay/tables/identity.ts';
 import {
 	createInodeBuffer,
 	FIRST_NODEID,
@@ -11,6 +11,7 @@ import {
 } from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {S_IFDIR, S_IFREG} from '../../../src/system/posix/statx.ts';
 
 const createBuffers = (capacity = 1024): InodeBuffers => ({
 	nodes: createInodeBuffer(capacity),

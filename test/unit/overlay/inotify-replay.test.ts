@@ -2,7 +2,6 @@
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {type ReplayMode, encodeReplayCommand, NO_INO} from '../../../src/overlay/inotify/protocol.ts';
-import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
@@ -14,7 +13,7 @@ import {
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
-import {STATX} from '../../../src/system/posix/statx.ts';
+import {STATX, S_IFREG} from '../../../src/system/posix/statx.ts';
 
 const {EALREADY, ENOENT, ESTALE} = Errno;
 const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});

@@ -2,13 +2,14 @@
 import test from 'ava';
 import {openSync} from 'node:fs';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
-import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {type FileIdentity} from '../../../src/overlay/tables/identity.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {restoreTables, type OverlayHandover, saveTables} from '../../../src/overlay/handover/saved-state.ts';
 import {listLocks} from '../../../src/overlay/locks/list-locks.ts';
 import {decodeLocks, encodeLocks} from '../../../src/overlay/locks/lock-ranges.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {F, LOCK} from '../../../src/system/posix/locks.ts';
+import {S_IFDIR, S_IFREG} from '../../../src/system/posix/statx.ts';
 
 const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: -7, birth: 5, type});
 const named = (name: string): Buffer => Buffer.from(name, 'latin1');

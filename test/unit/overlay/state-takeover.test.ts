@@ -10,7 +10,7 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
 import {SLOT_BITS} from '../../../src/overlay/tables/handle-layout.ts';
 import {restoreHandles, saveHandles} from '../../../src/overlay/handover/saved-state.ts';
-import {type FileIdentity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {type FileIdentity} from '../../../src/overlay/tables/identity.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {takeOverOverlay, locateTables} from '../../../src/overlay/handover/state-takeover.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
@@ -18,7 +18,7 @@ import {registerReplayProcess} from '../../../src/overlay/stages/inotify-replay.
 import {startStateHolder, CrashedProcess, killStateHolder} from '../../../src/system/posix/state-holder.ts';
 import {close} from '../../../src/system/posix/files.ts';
 import {LOCK} from '../../../src/system/posix/locks.ts';
-import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {STATX_SIZE, S_IFDIR, S_IFREG} from '../../../src/system/posix/statx.ts';
 import {testWith} from '../../support/privileged.ts';
 
 const identity = (ino: number, type = S_IFREG): FileIdentity => ({inoLow: ino, inoHigh: 0, birth: 5, type});

@@ -11,7 +11,6 @@ import {StagedWrites} from '../../../src/overlay/validation/staged-writes.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
@@ -28,7 +27,7 @@ import {withValidation} from '../../../src/overlay/validation/with-validation.ts
 import {sendResult} from '../../../src/overlay/main-thread-call.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
-import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFREG} from '../../../src/system/posix/statx.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
