@@ -3,6 +3,7 @@
  * nor while request data is copied, except in `snapshot`.
  */
 import {IN_HEADER_SIZE, OPCODE} from './wire/abi.ts';
+import {SharedLock} from '../system/util/shared-lock.ts';
 
 /** Indexes of the header fields. */
 const LOCK = 0;
@@ -86,9 +87,19 @@ export interface DequeuedRequest {
 	readonly uid: number;
 }
 
+/** The metadata of a request in the queue. */
+interface QueuedRequest {
+	readonly uniqueLow: number;
+	readonly uniqueHigh: number;
+	readonly opcode: number;
+	/** The client's thread ID; 0 if unknown. */
+	readonly client: number;
+}
+
 /** A thread's view of the shared queue. */
 export class RequestQueue {
 	readonly #shared: Int32Array;
+	readonly #lock: SharedLock;
 	readonly #bytes: Uint8Array;
 	readonly #slots: number;
 	readonly #reserved: number;
@@ -96,6 +107,7 @@ export class RequestQueue {
 
 	constructor(buffers: QueueBuffers) {
 		this.#shared = new Int32Array(buffers.cells);
+		this.#lock = new SharedLock(this.#shared, LOCK);
 		this.#bytes = new Uint8Array(buffers.bytes);
 		this.#slots = buffers.slots;
 		this.#reserved = buffers.reserved;
@@ -125,19 +137,7 @@ export class RequestQueue {
 	get oldestReadAtMs(): number | undefined {
 		const shared = this.#shared;
 		if (this.count === 0) return undefined;
-		this.#lock();
-		const readAtMs = shared[COUNT] === 0 ? undefined : shared[this.#meta(shared[this.#order(0)]!) + READ_AT];
-		this.#unlock();
-		return readAtMs;
-	}
-
-	/** A futex: 0 unlocked, 1 locked, 2 locked and contended. */
-	#lock(): void {
-		if (Atomics.compareExchange(this.#shared, LOCK, 0, 1) === 0) return;
-		while (Atomics.exchange(this.#shared, LOCK, 2) !== 0) Atomics.wait(this.#shared, LOCK, 2);
-	}
-	#unlock(): void {
-		if (Atomics.exchange(this.#shared, LOCK, 0) === 2) Atomics.notify(this.#shared, LOCK, 1);
+		return this.#lock.run(() => (shared[COUNT] === 0 ? undefined : shared[this.#metaAt(0) + READ_AT]));
 	}
 
 	#order(position: number): number {
@@ -145,6 +145,11 @@ export class RequestQueue {
 	}
 	#meta(slot: number): number {
 		return HEADER_FIELDS + 2 * this.#slots + slot * META_FIELDS;
+	}
+
+	/** With the lock held: the metadata offset of the entry at a position. */
+	#metaAt(position: number): number {
+		return this.#meta(this.#shared[this.#order(position)]!);
 	}
 
 	#releaseSlot(slot: number): void {
@@ -178,15 +183,14 @@ export class RequestQueue {
 		client = 0,
 	): boolean {
 		const shared = this.#shared;
-		this.#lock();
-		const unused = shared[UNUSED]!;
-		if (length > this.#slotSize || unused <= (mustNotBeRefused(opcode) ? 0 : this.#reserved)) {
-			this.#unlock();
-			return false;
-		}
-		shared[UNUSED] = unused - 1;
-		const slot = shared[HEADER_FIELDS + this.#slots + unused - 1]!;
-		this.#unlock();
+		const slot = this.#lock.run(() => {
+			const unused = shared[UNUSED]!;
+			if (length > this.#slotSize || unused <= (mustNotBeRefused(opcode) ? 0 : this.#reserved))
+				return undefined;
+			shared[UNUSED] = unused - 1;
+			return shared[HEADER_FIELDS + this.#slots + unused - 1]!;
+		});
+		if (slot === undefined) return false;
 		const meta = this.#meta(slot);
 		shared[meta + LENGTH] = length;
 		shared[meta + READ_AT] = readAtMs;
@@ -196,12 +200,11 @@ export class RequestQueue {
 		shared[meta + CLIENT] = client;
 		shared[meta + UID] = length < IN_HEADER_SIZE ? 0 : message.readInt32LE(UID_OFFSET);
 		this.#bytes.set(message.subarray(0, length), slot * this.#slotSize);
-		this.#lock();
-		const count = shared[COUNT]!;
-		shared[this.#order(count)] = slot;
-		Atomics.store(shared, COUNT, count + 1);
-		this.#unlock();
-		if (count === 0) Atomics.notify(shared, COUNT);
+		const countBefore = this.#lock.run(() => {
+			shared[this.#order(shared[COUNT]!)] = slot;
+			return Atomics.add(shared, COUNT, 1);
+		});
+		if (countBefore === 0) Atomics.notify(shared, COUNT);
 		return true;
 	}
 
@@ -217,7 +220,7 @@ export class RequestQueue {
 
 	/** With the lock held: the uid of the entry at a position. */
 	#uidAt(position: number): number {
-		return this.#shared[this.#meta(this.#shared[this.#order(position)]!) + UID]! >>> 0;
+		return this.#shared[this.#metaAt(position) + UID]! >>> 0;
 	}
 
 	/** With the lock held: the position of the oldest entry of the next higher uid, wrapping around to the lowest. */
@@ -241,22 +244,20 @@ export class RequestQueue {
 	pop(into: Buffer, afterUid?: number): DequeuedRequest | undefined {
 		const shared = this.#shared;
 		if (this.count === 0) return undefined;
-		this.#lock();
-		if (shared[COUNT] === 0) {
-			this.#unlock();
-			return undefined;
-		}
-		const position = afterUid === undefined ? 0 : this.#positionAfter(afterUid);
-		const uid = this.#uidAt(position);
-		const slot = this.#unlink(position);
-		this.#unlock();
+		const slot = this.#lock.run(() =>
+			shared[COUNT] === 0
+				? undefined
+				: this.#unlink(afterUid === undefined ? 0 : this.#positionAfter(afterUid)),
+		);
+		if (slot === undefined) return undefined;
+		const uid = shared[this.#meta(slot) + UID]! >>> 0;
 		const length = shared[this.#meta(slot) + LENGTH]!;
 		const readAtMs = shared[this.#meta(slot) + READ_AT]!;
 		into.set(this.#bytes.subarray(slot * this.#slotSize, slot * this.#slotSize + length));
-		this.#lock();
-		this.#releaseSlot(slot);
-		Atomics.add(shared, DEQUEUED, 1);
-		this.#unlock();
+		this.#lock.run(() => {
+			this.#releaseSlot(slot);
+			Atomics.add(shared, DEQUEUED, 1);
+		});
 		Atomics.notify(shared, DEQUEUED);
 		return {length, readAtMs, uid};
 	}
@@ -264,111 +265,90 @@ export class RequestQueue {
 	/**
 	 * Makes room for a request of `uid` by removing the last request of the user who has the most. Removes nothing
 	 * unless that user has at least two more than `uid`, so two users never evict each other alternately.
-	 * @returns The ID of the removed request, to which the caller must reply; undefined if none was removed.
+	 * @returns The removed request, to which the caller must reply; undefined if none was removed.
 	 */
-	evictFor(uid: number): {readonly uniqueLow: number; readonly uniqueHigh: number} | undefined {
+	evictFor(uid: number): QueuedRequest | undefined {
 		const shared = this.#shared;
 		const counts = new Map<number, number>();
 		let maxCount = 0;
 		let victim = 0;
-		let evicted: ReturnType<RequestQueue['evictFor']>;
-		this.#lock();
-		for (let position = 0; position < shared[COUNT]!; position++) {
-			const owner = this.#uidAt(position);
-			const count = (counts.get(owner) ?? 0) + 1;
-			counts.set(owner, count);
-			if (count < maxCount) continue;
-			maxCount = count;
-			victim = position;
-		}
-		if (maxCount >= (counts.get(uid) ?? 0) + 2) {
-			const slot = this.#unlink(victim);
-			const meta = this.#meta(slot);
-			evicted = {uniqueLow: shared[meta + UNIQUE_LOW]!, uniqueHigh: shared[meta + UNIQUE_HIGH]!};
-			this.#releaseSlot(slot);
-		}
-		this.#unlock();
-		return evicted;
+		return this.#lock.run(() => {
+			for (let position = 0; position < shared[COUNT]!; position++) {
+				const owner = this.#uidAt(position);
+				const count = (counts.get(owner) ?? 0) + 1;
+				counts.set(owner, count);
+				if (count < maxCount) continue;
+				maxCount = count;
+				victim = position;
+			}
+			return maxCount >= (counts.get(uid) ?? 0) + 2 ? this.#removeAt(victim) : undefined;
+		});
 	}
 
 	/** Copies all requests without removing them. Holds the lock while copying, so use it only on a queue of small requests. */
 	snapshot(): Buffer[] {
 		const shared = this.#shared;
-		this.#lock();
-		const requests = Array.from({length: shared[COUNT]!}, (_, position) => {
-			const slot = shared[this.#order(position)]!;
-			const start = slot * this.#slotSize;
-			return Buffer.from(this.#bytes.subarray(start, start + shared[this.#meta(slot) + LENGTH]!));
-		});
-		this.#unlock();
-		return requests;
+		return this.#lock.run(() =>
+			Array.from({length: shared[COUNT]!}, (_, position) => {
+				const slot = shared[this.#order(position)]!;
+				const start = slot * this.#slotSize;
+				return Buffer.from(this.#bytes.subarray(start, start + shared[this.#meta(slot) + LENGTH]!));
+			}),
+		);
 	}
 
-	/** Returns the opcode and client thread ID of a queued request; undefined if it is not queued. */
-	find(
-		uniqueLow: number,
-		uniqueHigh: number,
-	): {readonly opcode: number; readonly client: number} | undefined {
-		const shared = this.#shared;
+	/** Finds a request by its unique ID; undefined if it is not queued. */
+	find(uniqueLow: number, uniqueHigh: number): QueuedRequest | undefined {
 		if (this.count === 0) return undefined;
-		let found: ReturnType<RequestQueue['find']>;
-		this.#lock();
-		for (let position = 0; position < shared[COUNT]!; position++) {
-			const meta = this.#meta(shared[this.#order(position)]!);
-			if (shared[meta + UNIQUE_LOW] === uniqueLow && shared[meta + UNIQUE_HIGH] === uniqueHigh)
-				found = {opcode: shared[meta + REQUEST_OPCODE]!, client: shared[meta + CLIENT]!};
-		}
-		this.#unlock();
-		return found;
+		return this.#lock.run(() => {
+			for (let position = 0; position < this.#shared[COUNT]!; position++)
+				if (this.#hasId(this.#metaAt(position), uniqueLow, uniqueHigh)) return this.#describe(position);
+			return undefined;
+		});
 	}
 
 	/** Removes a request by unique ID, unless `mustNotBeRefused` applies. Returns whether it was removed. */
 	remove(uniqueLow: number, uniqueHigh: number): boolean {
-		return this.#removeIf(
-			meta =>
-				this.#shared[meta + UNIQUE_LOW] === uniqueLow &&
-				this.#shared[meta + UNIQUE_HIGH] === uniqueHigh &&
-				!mustNotBeRefused(this.#shared[meta + REQUEST_OPCODE]!),
-			() => undefined,
-		);
+		return this.#removeIf(meta => this.#hasId(meta, uniqueLow, uniqueHigh)).length > 0;
 	}
 
-	/**
-	 * Removes overdue requests, except those to which `mustNotBeRefused` applies.
-	 * @param expired Called for each removed request, after the lock is released.
-	 */
-	expire(
-		isOverdue: (opcode: number, readAtMs: number) => boolean,
-		expired: (uniqueLow: number, uniqueHigh: number, opcode: number) => void,
-	): void {
-		if (this.count === 0) return;
-		this.#removeIf(meta => {
-			const opcode = this.#shared[meta + REQUEST_OPCODE]!;
-			return !mustNotBeRefused(opcode) && isOverdue(opcode, this.#shared[meta + READ_AT]!);
-		}, expired);
+	/** Removes and returns the overdue requests, except those to which `mustNotBeRefused` applies. */
+	expire(isOverdue: (opcode: number, readAtMs: number) => boolean): readonly QueuedRequest[] {
+		const shared = this.#shared;
+		if (this.count === 0) return [];
+		return this.#removeIf(meta => isOverdue(shared[meta + REQUEST_OPCODE]!, shared[meta + READ_AT]!));
 	}
 
-	#removeIf(
-		test: (meta: number) => boolean,
-		removed: (uniqueLow: number, uniqueHigh: number, opcode: number) => void,
-	): boolean {
-		const found: number[] = [];
-		this.#lock();
-		for (let position = 0; position < this.#shared[COUNT]!;) {
-			const meta = this.#meta(this.#shared[this.#order(position)]!);
-			if (!test(meta)) {
-				position++;
-				continue;
+	#hasId(meta: number, uniqueLow: number, uniqueHigh: number): boolean {
+		return this.#shared[meta + UNIQUE_LOW] === uniqueLow && this.#shared[meta + UNIQUE_HIGH] === uniqueHigh;
+	}
+
+	#describe(position: number): QueuedRequest {
+		const shared = this.#shared;
+		const meta = this.#metaAt(position);
+		return {
+			uniqueLow: shared[meta + UNIQUE_LOW]!,
+			uniqueHigh: shared[meta + UNIQUE_HIGH]!,
+			opcode: shared[meta + REQUEST_OPCODE]!,
+			client: shared[meta + CLIENT]!,
+		};
+	}
+
+	#removeAt(position: number): QueuedRequest {
+		const request = this.#describe(position);
+		this.#releaseSlot(this.#unlink(position));
+		return request;
+	}
+
+	#removeIf(test: (meta: number) => boolean): readonly QueuedRequest[] {
+		const removed: QueuedRequest[] = [];
+		this.#lock.run(() => {
+			for (let position = 0; position < this.#shared[COUNT]!;) {
+				const meta = this.#metaAt(position);
+				if (mustNotBeRefused(this.#shared[meta + REQUEST_OPCODE]!) || !test(meta)) position++;
+				else removed.push(this.#removeAt(position));
 			}
-			found.push(
-				this.#shared[meta + UNIQUE_LOW]!,
-				this.#shared[meta + UNIQUE_HIGH]!,
-				this.#shared[meta + REQUEST_OPCODE]!,
-			);
-			this.#releaseSlot(this.#unlink(position));
-		}
-		this.#unlock();
-		for (let i = 0; i < found.length; i += 3) removed(found[i]!, found[i + 1]!, found[i + 2]!);
-		return found.length > 0;
+		});
+		return removed;
 	}
 }

@@ -124,15 +124,15 @@ export class Watchdog {
 			if (!this.#isOverdue(request.opcode, request.runningMs) || !control.claimReply(request)) continue;
 			this.#timeOut(request.opcode, request.uniqueLow, request.uniqueHigh);
 		}
-		for (const waiting of [queue, parked])
-			waiting.expire(
-				(opcode, readAtMs) =>
-					this.#isOverdue(
-						waiting === parked && opcode !== OPCODE.SETLKW ? UNLIMITED_OPCODE : opcode,
-						(nowMs - readAtMs) | 0,
-					),
-				(uniqueLow, uniqueHigh, opcode) => this.#timeOut(opcode, uniqueLow, uniqueHigh),
+		for (const waiting of [queue, parked]) {
+			const overdue = waiting.expire((opcode, readAtMs) =>
+				this.#isOverdue(
+					waiting === parked && opcode !== OPCODE.SETLKW ? UNLIMITED_OPCODE : opcode,
+					(nowMs - readAtMs) | 0,
+				),
 			);
+			for (const {opcode, uniqueLow, uniqueHigh} of overdue) this.#timeOut(opcode, uniqueLow, uniqueHigh);
+		}
 		control.forEachInterrupt((uniqueLow, uniqueHigh, ageMs) =>
 			handleInterrupt(this.#options, uniqueLow, uniqueHigh, ageMs),
 		);
