@@ -142,7 +142,7 @@ const closeAll = (descriptors: readonly number[]): void => {
 	for (const fd of descriptors) close(fd);
 };
 
-const sweepDirectories = (): void => closeAll(directories.sweep(key => key.generation === generation));
+const sweepDirectories = (): void => closeAll(directories.sweep(generation));
 
 const cleanUp = (): void => {
 	while (Atomics.load(stop, 0) !== ROOT_ENDED) {

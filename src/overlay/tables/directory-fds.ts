@@ -102,25 +102,16 @@ export class DirectoryCache {
 	}
 
 	/**
-	 * Removes the unpinned entries that match `unwanted`.
+	 * Removes the unpinned entries of a generation.
 	 * @returns Their descriptors, which the caller must close.
 	 */
-	sweep(unwanted: (key: DirectoryKey) => boolean): number[] {
-		return this.#lock.run(() => {
-			const closing: number[] = [];
-			for (let at = HEADER; at < this.#shared.length; at += WORDS) this.#evictIf(at, unwanted, closing);
-			return closing;
-		});
+	sweep(generation: number): number[] {
+		return this.#evict(HEADER, this.#shared.length, GENERATION, generation);
 	}
 
 	/** Like `sweep`, for the entries of one inode. */
 	drop(nodeid: number): number[] {
-		return this.#lock.run(() => {
-			const closing: number[] = [];
-			for (let way = 0; way < WAYS; way++)
-				this.#evictIf(this.#at(nodeid, way), key => key.nodeid === nodeid, closing);
-			return closing;
-		});
+		return this.#evict(this.#at(nodeid, 0), this.#at(nodeid, WAYS), NODEID, nodeid);
 	}
 
 	#at(nodeid: number, way: number): number {
@@ -144,16 +135,17 @@ export class DirectoryCache {
 		return undefined;
 	}
 
-	#evictIf(at: number, unwanted: (key: DirectoryKey) => boolean, closing: number[]): void {
+	/** Removes the unpinned entries between two word offsets in which a field has a value, and returns their descriptors. */
+	#evict(from: number, to: number, field: number, value: number): number[] {
 		const shared = this.#shared;
-		if (shared[at + NODEID] === 0 || shared[at + PINS] !== 0) return;
-		const key = {
-			nodeid: shared[at + NODEID]!,
-			inodeGeneration: shared[at + INODE_GENERATION]!,
-			generation: shared[at + GENERATION]!,
-		};
-		if (!unwanted(key)) return;
-		closing.push(shared[at + DESCRIPTOR]!);
-		shared[at + NODEID] = 0;
+		const closing: number[] = [];
+		this.#lock.run(() => {
+			for (let at = from; at < to; at += WORDS) {
+				if (shared[at + NODEID] === 0 || shared[at + PINS] !== 0 || shared[at + field] !== value) continue;
+				closing.push(shared[at + DESCRIPTOR]!);
+				shared[at + NODEID] = 0;
+			}
+		});
+		return closing;
 	}
 }

@@ -13,15 +13,8 @@ export const HANDLE_KINDS = {
 	copy: 6,
 } as const;
 export type HandleKind = keyof typeof HANDLE_KINDS;
-const KIND_NAMES = [
-	'file',
-	'file',
-	'directory',
-	'text',
-	'lock',
-	'retired',
-	'copy',
-] as const satisfies readonly HandleKind[];
+/** In the order of their numbers, which start at 1. */
+const KIND_NAMES = Object.keys(HANDLE_KINDS) as readonly HandleKind[];
 
 /** Size of a handle in 32-bit words. The constants below are the word offsets of its fields. */
 export const WORDS = 20;
@@ -142,7 +135,8 @@ export interface Handle {
 /** Reads the handle at word offset `at`. */
 export const readHandle = (shared: Int32Array, at: number): Handle => ({
 	fh: (shared[at + SEQUENCE]! << SLOT_BITS) | (at / WORDS),
-	kind: KIND_NAMES[shared[at + KIND]!]!,
+	// A crash may have interrupted `writeHandle`.
+kind: KIND_NAMES[shared[at + KIND]! - 1] ?? 'file',
 	nodeid: shared[at + NODEID]!,
 	fd: shared[at + DESCRIPTOR]!,
 	generation: shared[at + GENERATION]!,
@@ -151,12 +145,7 @@ export const readHandle = (shared: Int32Array, at: number): Handle => ({
 });
 
 /** Initial values of a handle. */
-export interface NewHandle {
-	readonly kind: HandleKind;
-	readonly nodeid: number;
-	readonly fd: number;
-	readonly generation: number;
-	readonly flags: number;
+export interface NewHandle extends Omit<Handle, 'fh' | 'flock'> {
 	readonly owner?: bigint;
 }
 

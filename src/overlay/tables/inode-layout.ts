@@ -86,19 +86,6 @@ export const createInodeBuffer = (capacity: number): SharedArrayBuffer => {
 	return buffer;
 };
 
-/**
- * Creates a function that maps a node ID to its unsigned inode number in the backing filesystem. It returns 0 for the
- * root, whose number is not stored.
- * @param buffer From `createInodeBuffer`.
- */
-export const createInoLookup = (buffer: SharedArrayBuffer): ((nodeid: number) => bigint) => {
-	const shared = new Int32Array(buffer);
-	return nodeid => {
-		const at = nodeid * WORDS;
-		return (BigInt(shared[at + INO_HIGH]! >>> 0) << 32n) | BigInt(shared[at + INO_LOW]! >>> 0);
-	};
-};
-
 /** The last known name of an inode. */
 export interface Dentry {
 	readonly parent: number;

@@ -6,7 +6,6 @@ import {
 	addLookups,
 	BIRTH,
 	CHILDREN,
-	createInoLookup,
 	type Dentry,
 	FIRST_NODEID,
 	FLAG_DISCARDED,
@@ -66,7 +65,6 @@ export class InodeTable {
 
 	constructor(buffers: InodeBuffers) {
 		this.#shared = new Int32Array(buffers.nodes);
-		this.getIno = createInoLookup(buffers.nodes);
 		this.#names = new Slab(buffers.names);
 		this.#lock = new SharedLock(this.#shared, LOCK);
 		this.#capacity = this.#shared.length / WORDS_WITH_BUCKET;
@@ -87,8 +85,11 @@ export class InodeTable {
 		return Atomics.load(this.#shared, nodeid * WORDS + INODE_GENERATION);
 	}
 
-	/** As the function from `createInoLookup`. */
-	readonly getIno: (nodeid: number) => bigint;
+	/** Returns the unsigned inode number in the backing filesystem; 0 for the root, whose number is not stored. */
+	readonly getIno = (nodeid: number): bigint => {
+		const at = nodeid * WORDS;
+		return (BigInt(this.#shared[at + INO_HIGH]! >>> 0) << 32n) | BigInt(this.#shared[at + INO_LOW]! >>> 0);
+	};
 
 	/** Returns the S_IFMT bits of the inode's mode. */
 	getType(nodeid: number): number {
@@ -151,7 +152,7 @@ export class InodeTable {
 	/** Records a directory's new name, and makes the next `reference` create another inode. This one stays usable. */
 	supersede(nodeid: number, parent: number, name: Uint8Array): void {
 		this.#lock.run(() => {
-			if ((this.#shared[nodeid * WORDS + FLAGS]! & FLAG_USED) === 0) return;
+			if (!this.isUsed(nodeid)) return;
 			this.#setDentry(nodeid, parent, name);
 			this.#unhash(nodeid);
 		});
@@ -167,7 +168,7 @@ export class InodeTable {
 	/** Takes one more lookup reference. Returns false if the inode has been freed. */
 	addReference(nodeid: number): boolean {
 		return this.#lock.run(() => {
-			if ((this.#shared[nodeid * WORDS + FLAGS]! & FLAG_USED) === 0) return false;
+			if (!this.isUsed(nodeid)) return false;
 			addLookups(this.#shared, nodeid, 1);
 			return true;
 		});
@@ -179,19 +180,16 @@ export class InodeTable {
 	 * @returns Its node ID, never `except`, or 0.
 	 */
 	findLatestByName(parent: number, name: Uint8Array, except = 0): number {
-		const shared = this.#shared;
+		const getAgeMs = (nodeid: number): number => msSince(this.#shared[nodeid * WORDS + ENTRY_SENT_AT]!);
 		return this.#lock.run(() => {
 			let found = 0;
-			for (let n = FIRST_NODEID; n < shared[HIGH_WATER]!; n++) {
-				const at = n * WORDS;
-				if (shared[at + PARENT] !== parent || shared[at + NAME] === 0 || n === except) continue;
-				if (!this.#names.equals(shared[at + NAME]!, shared[at + NAME_LENGTH]!, name)) continue;
+			for (let n = FIRST_NODEID; n < this.#shared[HIGH_WATER]!; n++)
 				if (
-					found === 0 ||
-					msSince(shared[at + ENTRY_SENT_AT]!) < msSince(shared[found * WORDS + ENTRY_SENT_AT]!)
+					n !== except &&
+					this.#hasDentry(n, parent, name) &&
+					(found === 0 || getAgeMs(n) < getAgeMs(found))
 				)
 					found = n;
-			}
 			return found;
 		});
 	}
@@ -226,8 +224,7 @@ export class InodeTable {
 
 	/** Whether the node ID still refers to the given file. */
 	isSameFile(nodeid: number, identity: FileIdentity): boolean {
-		const at = nodeid * WORDS;
-		return (this.#shared[at + FLAGS]! & FLAG_USED) !== 0 && this.#matches(at, identity);
+		return this.isUsed(nodeid) && this.#matches(nodeid * WORDS, identity);
 	}
 
 	/** Returns the inode's last known name, or undefined for the root and for an unlinked file. */
@@ -297,8 +294,7 @@ export class InodeTable {
 	/** Yields all node IDs in use, including the root. May miss inodes that are created or freed meanwhile. */
 	*nodeids(): Generator<number> {
 		yield ROOT_NODEID;
-		for (let n = FIRST_NODEID; n < Atomics.load(this.#shared, HIGH_WATER); n++)
-			if ((this.#shared[n * WORDS + FLAGS]! & FLAG_USED) !== 0) yield n;
+		for (let n = FIRST_NODEID; n < Atomics.load(this.#shared, HIGH_WATER); n++) if (this.isUsed(n)) yield n;
 	}
 
 	/** Serializes all inodes except the root, in order of node ID. */

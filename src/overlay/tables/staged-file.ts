@@ -68,9 +68,8 @@ const SEEK_END = 2;
 
 /** Size of a log entry's header, before the data. */
 const ENTRY_BYTES = 24;
-const TRUNCATE = 0;
-const WRITE = 1;
-const APPEND = 2;
+/** An entry stores the index of its kind. */
+const ENTRY_KINDS = ['truncate', 'write', 'append'] as const;
 
 /** One change in the log. */
 export interface StagedWrite {
@@ -201,7 +200,8 @@ export class StagedFile {
 		const change = {kind: 'truncate', offset: size, data: Buffer.alloc(0)} as const;
 		if (size === 0n) {
 			// Earlier changes don't matter any more.
-			this.#emptyLog();
+			ftruncate(this.#load(LOG) - 1, 0);
+			this.#resetLog();
 			this.#set(STAGED_FLAG.replaced);
 		}
 		const logged = this.#appendToLog(change);
@@ -264,7 +264,7 @@ export class StagedFile {
 			const data = Buffer.alloc(header.readUInt32LE(4));
 			pread(log, data, at + ENTRY_BYTES);
 			at += ENTRY_BYTES + data.length;
-			const kind = (['truncate', 'write', 'append'] as const)[header.readUInt32LE(0)]!;
+			const kind = ENTRY_KINDS[header.readUInt32LE(0)]!;
 			yield {kind, offset: header.readBigUInt64LE(8), data, end: at};
 		}
 	}
@@ -354,9 +354,7 @@ export class StagedFile {
 			this.#shared[this.#at + field] = 0;
 			if (fd >= 0) close(fd);
 		}
-		this.#shared[this.#at + LOG_SIZE] = 0;
-		this.#shared[this.#at + LOG_DONE] = 0;
-		this.#shared[this.#at + APPENDING] = 0;
+		this.#resetLog();
 	}
 
 	#load(field: number): number {
@@ -396,7 +394,7 @@ export class StagedFile {
 		const end = at + ENTRY_BYTES + data.length;
 		if (end > LOG_MAX_BYTES) return Errno.EFBIG;
 		const entry = Buffer.alloc(ENTRY_BYTES + data.length);
-		entry.writeUInt32LE({truncate: TRUNCATE, write: WRITE, append: APPEND}[kind], 0);
+		entry.writeUInt32LE(ENTRY_KINDS.indexOf(kind), 0);
 		entry.writeUInt32LE(data.length, 4);
 		entry.writeBigUInt64LE(offset, 8);
 		data.copy(entry, ENTRY_BYTES);
@@ -405,8 +403,7 @@ export class StagedFile {
 		return Math.min(written, 0);
 	}
 
-	#emptyLog(): void {
-		ftruncate(this.#load(LOG) - 1, 0);
+	#resetLog(): void {
 		this.#shared[this.#at + LOG_SIZE] = 0;
 		this.#shared[this.#at + LOG_DONE] = 0;
 		this.#shared[this.#at + APPENDING] = 0;

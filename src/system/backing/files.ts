@@ -7,6 +7,7 @@ import {Errno, errnoName, hasErrorCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {type BytePath, getParentPath} from '../util/byte-path.ts';
+import {groupBy} from '../util/group-by.ts';
 import {CREATE_ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
 import {splitPath, entryPath} from './beneath.ts';
@@ -236,16 +237,8 @@ export const isMissing = (errno: number): boolean =>
 	errno === Errno.ENOENT || errno === Errno.ENOTDIR || errno === Errno.ELOOP || errno === Errno.ESTALE;
 
 /** Groups paths by directory. Returns the indexes into `paths` for each directory. */
-export const groupByDirectory = (paths: readonly BytePath[]): ReadonlyMap<BytePath, readonly number[]> => {
-	const found = new Map<BytePath, number[]>();
-	for (const [i, path] of paths.entries()) {
-		const directory = getParentPath(path);
-		const indexes = found.get(directory);
-		if (indexes === undefined) found.set(directory, [i]);
-		else indexes.push(i);
-	}
-	return found;
-};
+export const groupByDirectory = (paths: readonly BytePath[]): ReadonlyMap<BytePath, readonly number[]> =>
+	groupBy(paths.keys(), i => getParentPath(paths[i]!));
 
 /** Enough for a segment of the history and its data file. */
 const OPEN_MAX = 2;

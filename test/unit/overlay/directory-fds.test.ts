@@ -42,7 +42,7 @@ test('stays within its capacity and sweeps a generation', t => {
 	const {cache, closed} = build();
 	for (let i = 64; i < 5000; i++) cache.unpin(cache.add(key(i, i % 2), i));
 	t.is(5000 - 64 - closed.length, DIRECTORIES_MAX);
-	const swept = cache.sweep(({generation}) => generation === 0);
+	const swept = cache.sweep(0);
 	t.is(swept.length, DIRECTORIES_MAX / 2);
 	t.true(swept.every(fd => fd % 2 === 0));
 });
