@@ -11,13 +11,7 @@ import {
 	replaceEmptyBrick,
 	setBrickAside,
 } from '../../src/gluster/brick-directory.ts';
-import {
-	mountGeneration,
-	parsePendingCount,
-	parseReplicateState,
-	PENDING_XATTR,
-	REPLICATE_META,
-} from '../../src/gluster/client-mount.ts';
+import {mountGeneration, parseReplicateState, REPLICATE_META} from '../../src/gluster/client-mount.ts';
 import {writeProbeFile} from '../../src/repair/brick-health/disk-monitor.ts';
 import {mount, umount2} from '../../src/system/posix/mount.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
@@ -51,9 +45,6 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 		t.deepEqual(state?.up, [true]);
 		t.deepEqual(state?.pendingKeys, ['trusted.afr.cfs-1']);
 		t.true(state?.hasQuorum);
-		t.is(parsePendingCount((await backing.call('getxattr', ['', PENDING_XATTR], CALL_OPTIONS))!), 0);
-		const space = await backing.call('statfs', [], CALL_OPTIONS);
-		t.true(space.availableBytes > 0 && space.availableBytes <= space.totalBytes);
 		t.true((await backing.call('stat', ['a.conf'], CALL_OPTIONS))!.ino > 0n);
 	}
 	t.is((await stat(join(lab.directory, 'run', 'gen-1.vol'))).mode & 0o777, 0o600);

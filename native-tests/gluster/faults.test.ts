@@ -57,7 +57,7 @@ nativeTest(
 		t.is(await expectErrorCode(t, backing.call('list', [''], {timeoutMs: 300})), 'HEKAFS_TIMEOUT');
 		t.true(backing.unresponsive);
 		t.is(
-			await expectErrorCode(t, backing.call('statfs', [], CALL_OPTIONS)),
+			await expectErrorCode(t, backing.call('stat', [''], CALL_OPTIONS)),
 			'HEKAFS_TIMEOUT',
 			'fails at once instead of piling up',
 		);

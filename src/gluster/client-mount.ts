@@ -27,8 +27,6 @@ import {realClock, sleep} from '../system/util/wait.ts';
 
 /** Relative to the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
 export const REPLICATE_META = '.meta/graphs/active/afr/private';
-/** A virtual xattr on any file in the mount: the number of entries that one brick lists as pending heals. */
-export const PENDING_XATTR = 'glusterfs.xattrop_index_count';
 
 /** State of cluster/replicate, see docs/design/GLUSTER.md. Arrays have one element for each child, in the volfile's order. */
 interface ReplicateState {
@@ -69,12 +67,6 @@ export const parseReplicateState = (text: string): ReplicateState | undefined =>
 		quorumType: values.get('quorum-type'),
 		hasQuorum: values.get('up') === '1',
 	};
-};
-
-/** Parses PENDING_XATTR (decimal digits and a trailing NUL). Returns undefined if it is malformed. */
-export const parsePendingCount = (value: Buffer): number | undefined => {
-	const text = value.toString('latin1').replace(/\0$/, '');
-	return /^\d{1,15}$/.test(text) ? Number(text) : undefined;
 };
 
 export interface ClientMountOptions {

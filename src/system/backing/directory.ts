@@ -14,7 +14,6 @@ import {Errno, systemError, getSystemCode} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
-import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX, STATX_SIZE, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 import {procFdPath} from '../posix/blocking.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
@@ -58,13 +57,6 @@ interface FileStat {
 	readonly mtimeMs: number;
 	/** 64 bits, unsigned: GlusterFS derives it from the gfid. */
 	readonly ino: bigint;
-}
-
-interface Space {
-	readonly totalBytes: number;
-	readonly availableBytes: number;
-	readonly files: number;
-	readonly freeFiles: number;
 }
 
 /** A directory entry. */
@@ -290,17 +282,6 @@ export class BackingDirectory {
 			size: Number(stat.size),
 			mtimeMs: Number(stat.mtimeMs),
 			ino: BigInt.asUintN(64, stat.ino),
-		};
-	}
-
-	/** Returns the capacity and free space of the filesystem, from statfs(2). */
-	async statfs(): Promise<Space> {
-		const s = await fs.statfs(await this.#resolve(''));
-		return {
-			totalBytes: s.blocks * s.bsize,
-			availableBytes: s.bavail * s.bsize,
-			files: s.files,
-			freeFiles: s.ffree,
 		};
 	}
 
@@ -614,18 +595,6 @@ export class BackingDirectory {
 		await this.#syncParent(to);
 		if (paths.dirname(from) !== paths.dirname(to)) await this.#syncParent(from);
 		return true;
-	}
-
-	/** Reads an extended attribute with lgetxattr(2). Returns null if it is not set. */
-	async getxattr(path: string, name: string): Promise<Buffer | null> {
-		const value = Buffer.alloc(XATTR_SIZE_MAX);
-		const size = await pooled.lgetxattr(
-			cstring(await this.#resolve(path)),
-			cstring(name),
-			value,
-			value.length,
-		);
-		return size === Errno.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
 	/** Sets an extended attribute with lsetxattr(2). */

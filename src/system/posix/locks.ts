@@ -15,7 +15,6 @@ export const F = {RDLCK: 0, WRLCK: 1, UNLCK: 2} as const;
 
 const F_OFD_GETLK = 36;
 export const F_OFD_SETLK = 37;
-const F_OFD_SETLKW = 38;
 
 /** `end` is the last byte, inclusive, as in FUSE; OFFSET_MAX means "to the end of the file". */
 export interface ByteLock {
@@ -50,13 +49,12 @@ export const encodeFileLock = (type: number, byte?: number): Buffer => {
 export const flock = (fd: number, operation: number): 0 | Errno => checkedStatus(sysFlock(fd, operation));
 
 /**
- * Acquires or releases an OFD lock on the bytes from `start` to `end`, inclusive.
- * @param wait Blocks this thread until the lock is granted.
+ * Acquires or releases an OFD lock on the bytes from `start` to `end`, inclusive, without waiting.
  * @returns 0, -EAGAIN on a conflict, or another negative errno.
  */
-export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint, wait = false): 0 | Errno => {
+export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint): 0 | Errno => {
 	putLock(type, start, end);
-	return checkedStatus(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockBuffer));
+	return checkedStatus(sysFcntlLock(fd, F_OFD_SETLK, lockBuffer));
 };
 
 /** Returns the conflicting lock, a lock of type F.UNLCK if there is none. */

@@ -20,8 +20,6 @@ export interface HttpRequestOptions {
 	readonly onData?: (chunk: Buffer) => void;
 	/** Opens a stream that receives the body of a 200 response, with backpressure and without a size limit. */
 	readonly openSink?: SinkOpener;
-	/** Called when the response headers arrive. */
-	readonly onAnswer?: () => void;
 	/** Called for each interim (1xx) response. */
 	readonly onInterim?: () => void;
 }
@@ -58,7 +56,6 @@ export const sendHttpRequest = async (options: HttpRequestOptions): Promise<Http
 		request.on('information', () => options.onInterim?.());
 		request.on('response', response => {
 			const status = response.statusCode ?? 0;
-			options.onAnswer?.();
 			if (options.openSink !== undefined && status === 200) {
 				const written = {status, headers: response.headers, body: Buffer.alloc(0)};
 				pipeline(response, options.openSink(response)).then(() => resolve(written), reject);

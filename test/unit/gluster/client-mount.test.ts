@@ -3,7 +3,6 @@ import fc from 'fast-check';
 import {
 	clientArguments,
 	type ClientMountOptions,
-	parsePendingCount,
 	parseReplicateState,
 } from '../../../src/gluster/client-mount.ts';
 
@@ -83,12 +82,4 @@ test('.meta: treats a missing or unknown value as down', t => {
 test('.meta: never throws on arbitrary text', t => {
 	fc.assert(fc.property(fc.string(), text => parseReplicateState(text) === undefined));
 	t.pass();
-});
-
-test('.meta: parses the NUL-terminated count of pending heals', t => {
-	t.is(parsePendingCount(Buffer.from('0\0')), 0);
-	t.is(parsePendingCount(Buffer.from('1051\0')), 1051);
-	t.is(parsePendingCount(Buffer.from('4')), 4);
-	for (const text of ['', '\0', '-1\0', '1 2', '0x10', '9'.repeat(20)])
-		t.is(parsePendingCount(Buffer.from(text)), undefined, text);
 });

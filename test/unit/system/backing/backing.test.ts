@@ -86,7 +86,6 @@ test('returns null or false for missing files instead of throwing', async t => {
 	t.is(await backing.call('stat', ['x'], T), null);
 	t.false(await backing.call('remove', ['x'], T));
 	t.false(await backing.call('unlock', ['x'], T));
-	t.is(await backing.call('getxattr', ['', 'user.x'], T), null);
 });
 
 test('reads only regular files within the size limit', async t => {
@@ -156,7 +155,7 @@ test('lists entries with stamps that reflect any change except one inside a subd
 	await t.throwsAsync(listEntries(backing, Buffer.from('../x'), T));
 });
 
-test('removes and renames files, and reports attributes and free space', async t => {
+test('removes and renames files, and reports attributes', async t => {
 	const {root, backing} = await setUp(t);
 	await mkdir(join(root, 'd', 'e'), {recursive: true});
 	await writeFile(join(root, 'd', 'f'), 'x');
@@ -169,8 +168,6 @@ test('removes and renames files, and reports attributes and free space', async t
 	t.true(await backing.call('remove', ['d', {recursive: true}], T));
 	t.true(await backing.call('remove', ['g'], T));
 	t.deepEqual(await readdir(root), []);
-	const space = await backing.call('statfs', [], T);
-	t.true(space.totalBytes >= space.availableBytes && space.totalBytes > 0);
 });
 
 // Only root can write into the reserved directory, which has mode 0.
