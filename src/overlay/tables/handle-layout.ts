@@ -136,7 +136,7 @@ export interface Handle {
 export const readHandle = (shared: Int32Array, at: number): Handle => ({
 	fh: (shared[at + SEQUENCE]! << SLOT_BITS) | (at / WORDS),
 	// A crash may have interrupted `writeHandle`.
-kind: KIND_NAMES[shared[at + KIND]! - 1] ?? 'file',
+	kind: KIND_NAMES[shared[at + KIND]! - 1] ?? 'file',
 	nodeid: shared[at + NODEID]!,
 	fd: shared[at + DESCRIPTOR]!,
 	generation: shared[at + GENERATION]!,
