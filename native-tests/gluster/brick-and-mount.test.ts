@@ -44,8 +44,6 @@ nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cl
 		);
 		t.deepEqual(state?.up, [true]);
 		t.deepEqual(state?.pendingKeys, ['trusted.afr.cfs-1']);
-		const space = await backing.call('statfs', [], CALL_OPTIONS);
-		t.true(space.availableBytes > 0 && space.availableBytes <= space.totalBytes);
 		t.true((await backing.call('stat', ['a.conf'], CALL_OPTIONS))!.ino > 0n);
 	}
 	t.is((await stat(join(lab.directory, 'run', 'gen-1.vol'))).mode & 0o777, 0o600);

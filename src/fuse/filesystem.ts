@@ -4,6 +4,7 @@
  * does, and do not throw.
  */
 import type {Errno} from '../system/posix/errno.ts';
+import {type StatfsReply} from './wire/reply.ts';
 
 /**
  * The calling process, from `fuse_in_header`. The object is reused for the next request, so copy any field that must
@@ -50,6 +51,12 @@ export interface OpenReply {
 	readonly fh: number;
 	/** FOPEN_* bits. */
 	readonly openFlags: number;
+}
+
+/** The reply to CREATE and TMPFILE. */
+export interface CreateReply {
+	readonly entry: Entry;
+	readonly open: OpenReply;
 }
 
 /** SETATTR: only the fields that are present change. Times in seconds (64-bit signed) and nanoseconds, or 'now'. */
@@ -102,17 +109,6 @@ export interface DirSink {
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean;
 }
 
-export interface StatfsReply {
-	readonly blocks: bigint;
-	readonly bfree: bigint;
-	readonly bavail: bigint;
-	readonly files: bigint;
-	readonly ffree: bigint;
-	readonly bsize: number;
-	readonly namelen: number;
-	readonly frsize: number;
-}
-
 /** A result of LOOKUP or READDIR: the request is parked and retried, like a wait for a lock. */
 // Cast: it is propagated like an errno, up to the dispatcher.
 export const RETRY_LATER = -4001 as Errno;
@@ -157,7 +153,7 @@ export interface FilesystemOps {
 		flags: number,
 		mode: number,
 		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
+	): CreateReply | Errno;
 	/** Reads up to `into.length` bytes, and returns the number read. */
 	read(
 		caller: Caller,
@@ -212,13 +208,7 @@ export interface FilesystemOps {
 		to: {readonly nodeid: number; readonly fh: number; readonly offset: bigint},
 		length: bigint,
 	): number | Errno;
-	tmpfile(
-		caller: Caller,
-		parent: number,
-		flags: number,
-		mode: number,
-		umask: number,
-	): {readonly entry: Entry; readonly open: OpenReply} | Errno;
+	tmpfile(caller: Caller, parent: number, flags: number, mode: number, umask: number): CreateReply | Errno;
 	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | Errno;
 	/**
 	 * Acquires or releases a lock without waiting. The FUSE layer implements SETLKW by retrying this call.
@@ -230,5 +220,5 @@ export interface FilesystemOps {
 	 * Releases the lookup reference (`nodeid`) and the open handle (`fh`) of a reply that was not delivered, because the
 	 * request was interrupted or timed out.
 	 */
-	undo(granted: {readonly nodeid?: number; readonly fh?: number; readonly directory?: boolean}): void;
+	undo(granted: {readonly nodeid?: number; readonly fh?: number}): void;
 }

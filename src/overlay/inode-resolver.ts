@@ -5,20 +5,21 @@
 import {HiddenDirectoryCheck} from '../gluster/hidden-directories.ts';
 import {mayBeStale, STAT_ATTEMPTS} from '../gluster/stale-attributes.ts';
 import {isListed} from '../system/backing/open-or-create.ts';
+import {DEPTH_MAX} from '../system/backing/beneath.ts';
 import {METADATA_DIRECTORY} from '../store/lease/protocol.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {Errno, isErrno} from '../system/posix/errno.ts';
 import {close, O, openat} from '../system/posix/files.ts';
 import {AT, cstring, type CString, EMPTY_PATH} from '../system/posix/libc.ts';
 import {DIRENT64, getdents64, parseDirents} from '../system/posix/names.ts';
-import {STATX, statx, STATX_BASIC_STATS, STATX_SIZE} from '../system/posix/statx.ts';
+import {STATX, statx, STATX_BASIC_STATS, STATX_SIZE, S_IFDIR} from '../system/posix/statx.ts';
 import {type DirectorySearch, searchDirectories} from './directory-search.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './tables/directory-fds.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
-import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
+import {newIdentity, readIdentity} from './tables/identity.ts';
 import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
-import {reopen, procFdPath} from '../system/posix/blocking.ts';
+import {reopen, procFdPath, closeAfter} from '../system/posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;
@@ -29,8 +30,6 @@ const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = Errno;
  * never update (`noatime` in src/gluster/volfile.ts). The kernel fills in the field anyway.
  */
 const MASK = (STATX_BASIC_STATS & ~0x20) | 0x800;
-/** PATH_MAX / 2, the maximum path depth. Also ends the walk if a stale table contains a directory cycle. */
-const DEPTH_MAX = 2048;
 /** Attempts to resolve a file that is being renamed concurrently. */
 const TRIES = 3;
 
@@ -219,19 +218,13 @@ export class InodeResolver {
 	 */
 	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | Errno {
 		if (this.#inodes.getType(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
-		const found = this.#atDentry(nodeid, generation, (directory, {name}) => {
-			const fd = this.#openPath(directory, name, nodeid);
-			return isErrno(fd) ? fd : {fd};
-		});
-		if (isErrno(found))
-			return byName && this.#inodes.getDentry(nodeid) !== undefined
-				? found
-				: this.#withOpenFile(nodeid, generation, found, use);
-		try {
-			return use(found.fd);
-		} finally {
-			close(found.fd);
-		}
+		const found = this.#atDentry(nodeid, generation, (directory, {name}) =>
+			this.#openPath(directory, name, nodeid),
+		);
+		if (!isErrno(found)) return closeAfter(found, use);
+		return byName && this.#inodes.getDentry(nodeid) !== undefined
+			? found
+			: this.#withOpenFile(nodeid, generation, found, use);
 	}
 
 	/** Reads an inode's current attributes into `into`, a `struct statx`. Returns -ESTALE as `withFile` does. */
@@ -306,9 +299,7 @@ export class InodeResolver {
 			const found = this.#openPath(directory, name, nodeid);
 			if (isErrno(found)) return found === ENOENT ? ESTALE : found;
 			this.#inodes.recordMove(nodeid, dentry.parent, name);
-			const opened = reopen(found, flags);
-			close(found);
-			return opened;
+			return closeAfter(found, pathFd => reopen(pathFd, flags));
 		});
 	}
 
@@ -348,11 +339,7 @@ export class InodeResolver {
 	}
 
 	/** Runs `use` at the inode's last known dentry, and retries if the inode is renamed concurrently. */
-	#atDentry<T extends object | number>(
-		nodeid: number,
-		generation: number,
-		use: (directory: number, dentry: Dentry) => T | Errno,
-	): T | Errno {
+	#atDentry(nodeid: number, generation: number, use: (directory: number, dentry: Dentry) => number): number {
 		let dentry = this.#inodes.getDentry(nodeid);
 		for (let tries = 1; dentry !== undefined; tries++) {
 			const current = dentry;

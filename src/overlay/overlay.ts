@@ -1,6 +1,7 @@
 /**
  * The main thread's interface to the overlay: mounts it, switches generations, publishes sentinels and unmounts it.
  */
+import {setImmediate} from 'node:timers/promises';
 import {readFileSync} from 'node:fs';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -8,6 +9,7 @@ import createDebug from 'debug';
 import {HekafsError} from '../system/errors.ts';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
+import {type Notifier} from '../fuse/notifier.ts';
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type InodeFate} from '../store/history/find-inode.ts';
 import {type WritingHandles} from '../store/history/open-files.ts';
@@ -22,13 +24,14 @@ import {type Clock, pollUntil} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
-import {isValidationMessage, type Validation, ValidationDispatcher} from './validation/validator-client.ts';
+import {S_IFDIR} from '../system/posix/statx.ts';
+import {formatIno} from '../system/backing/files.ts';
+import {type Validation, handleValidationMessage} from './validation/validator-client.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
 import {GenerationRoot, SpareRootThread} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
-import {S_IFDIR} from './tables/identity.ts';
 import {resolvePath} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type OverlayLayout, locateTables} from './handover/state-takeover.ts';
@@ -115,53 +118,6 @@ const computeHandleLimit = (): number =>
 
 /** Invalidations per event loop iteration. */
 const BATCH_SIZE = 256;
-
-/**
- * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
- * background.
- */
-class AttributeInvalidator {
-	readonly #listInodes: () => Generator<number>;
-	readonly #invalidate: (nodeid: number) => void;
-	#pending: Generator<number> | undefined;
-
-	/** @param invalidate Invalidates one inode. Must not block. */
-	constructor(listInodes: () => Generator<number>, invalidate: (nodeid: number) => void) {
-		this.#listInodes = listInodes;
-		this.#invalidate = invalidate;
-	}
-
-	/** Starts or restarts from the first inode. */
-	start(): void {
-		const running = this.#pending !== undefined;
-		this.#pending = this.#listInodes();
-		this.#runBatch();
-		if (!running) this.#scheduleBatch();
-	}
-
-	stop(): void {
-		this.#pending = undefined;
-	}
-
-	/** Yields to the event loop between batches. */
-	#scheduleBatch(): void {
-		setImmediate(() => {
-			this.#runBatch();
-			if (this.#pending !== undefined) this.#scheduleBatch();
-		});
-	}
-
-	#runBatch(): void {
-		for (let i = 0; i < BATCH_SIZE; i++) {
-			const next = this.#pending?.next();
-			if (next === undefined || next.done === true) {
-				this.#pending = undefined;
-				return;
-			}
-			this.#invalidate(next.value);
-		}
-	}
-}
 
 /** A mounted overlay, as seen from the main thread. */
 export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable {
@@ -305,7 +261,8 @@ class MountedOverlay implements Overlay {
 	readonly #clock: Clock;
 	#usedAtMs: number;
 	readonly #spareThread: SpareRootThread;
-	readonly #invalidator: AttributeInvalidator;
+	/** Identifies the latest run of `#invalidateAttributes`. */
+	#invalidation = 0;
 
 	constructor(parts: OverlayParts) {
 		const {session, pin} = parts;
@@ -332,10 +289,6 @@ class MountedOverlay implements Overlay {
 		this.#deadlineMs = parts.deadlineMs;
 		this.#holdMaxMs = parts.holdMaxMs;
 		this.#countDelivered = parts.countDelivered;
-		this.#invalidator = new AttributeInvalidator(
-			() => this.#tables.inodes.nodeids(),
-			nodeid => session.notifier.invalAttributes(nodeid),
-		);
 		this.#onProblem = parts.onProblem ?? (() => undefined);
 	}
 
@@ -358,7 +311,21 @@ class MountedOverlay implements Overlay {
 		this.#current = next;
 		await next.becomeCurrent(Math.min(this.#deadlineMs, LOCKS_MOVE_MS));
 		before?.supersede();
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
+	}
+
+	/**
+	 * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
+	 * background. Ends an earlier run.
+	 */
+	async #invalidateAttributes(): Promise<void> {
+		const run = ++this.#invalidation;
+		let count = 0;
+		for (const nodeid of this.#tables.inodes.nodeids()) {
+			this.#session.notifier.invalAttributes(nodeid);
+			if (++count % BATCH_SIZE === 0) await setImmediate();
+			if (run !== this.#invalidation) return;
+		}
 	}
 
 	async ensureLocks(condition: LockCondition): Promise<boolean> {
@@ -369,7 +336,7 @@ class MountedOverlay implements Overlay {
 		if (mirrorSerial(this.#root.generation) !== 0) return;
 		debug('serving reads from the mirror');
 		this.#root.switchToMirror(mirrorGeneration(++this.#mirrorSerial), rootAttributes);
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	serveMount(): void {
@@ -377,7 +344,7 @@ class MountedOverlay implements Overlay {
 		if (mirrorSerial(this.#root.generation) !== 0)
 			if (this.#current === undefined) this.#root.detach();
 			else this.#root.restoreMount(this.#current.generation, false);
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	get mountRespondedMsAgo(): number | undefined {
@@ -392,7 +359,7 @@ class MountedOverlay implements Overlay {
 		this.#root.detach();
 		this.#current?.supersede();
 		this.#current = undefined;
-		this.#invalidator.start();
+		void this.#invalidateAttributes();
 	}
 
 	publish(texts: Readonly<Record<string, string>>): void {
@@ -409,10 +376,7 @@ class MountedOverlay implements Overlay {
 
 	getBackingFile(nodeid: number): BackingFileInfo {
 		const {inodes, inoOf} = this.#tables;
-		return {
-			ino: inoOf(nodeid).toString(16).padStart(16, '0'),
-			isDirectory: inodes.getType(nodeid) === S_IFDIR,
-		};
+		return {ino: formatIno(inoOf(nodeid)), isDirectory: inodes.getType(nodeid) === S_IFDIR};
 	}
 
 	listKnownNames(nodeid: number): readonly Uint8Array[] {
@@ -517,7 +481,7 @@ class MountedOverlay implements Overlay {
 	}
 
 	async unmount(): Promise<void> {
-		this.#invalidator.stop();
+		this.#invalidation++;
 		this.#spareThread.drop();
 		// On a mount that was taken over but never served, the pin's open(2) is still waiting for a reply.
 		this.resume();
@@ -577,27 +541,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		historyFileLimitBytes: options.history?.fileLimitBytes,
 	};
 	let delivered = 0;
-	const handle = (message: WorkerMessage): void => {
-		if (message.kind === 'control') onControl(message.command);
-		else if (message.kind === 'disconnected') onDisconnect?.();
-		else if (message.kind === 'history') {
-			delivered++;
-			options.history?.record(message.recorded);
-		} else if (message.kind === 'flush-journal')
-			void Promise.resolve(options.flushJournal?.()).then(() => sendResult(message.result, 0));
-		else if (message.kind === 'linked-write')
-			void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
-		else if (message.kind === 'find-inode')
-			void options
-				.findInode?.(message.ino)
-				.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
-				.then(fate => sendValue(message.reply, fate));
-		else
-			void onLeaseRequest?.(message.request).then(
-				result => message.result && sendResult(message.result, result),
-			);
-	};
-	const dispatcher = options.validation && new ValidationDispatcher(options.validation);
+	let notifier: Notifier | undefined = undefined;
 	const session = await mountSession({
 		left: handover?.session,
 		mountpoint,
@@ -608,15 +552,34 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		deadlineMs,
 		deadlinesMs: deadlinesByOpcode(deadlines),
 		onOverdue: opcode => tables.failures.record(opcode, Errno.ETIMEDOUT),
-		onMessage: message => {
-			// Cast: serving-thread.ts sends no other messages.
-			if (!isValidationMessage(message)) handle(message as WorkerMessage);
-			else dispatcher?.dispatch(message);
+		onMessage: posted => {
+			// Cast: serving-thread.ts posts nothing else.
+			const message = posted as WorkerMessage;
+			if (message.kind === 'control') onControl(message.command);
+			else if (message.kind === 'disconnected') onDisconnect?.();
+			else if (message.kind === 'validation')
+				handleValidationMessage(options.validation!, notifier, message.message);
+			else if (message.kind === 'history') {
+				delivered++;
+				options.history?.record(message.recorded);
+			} else if (message.kind === 'flush-journal')
+				void Promise.resolve(options.flushJournal?.()).then(() => sendResult(message.result, 0));
+			else if (message.kind === 'linked-write')
+				void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
+			else if (message.kind === 'find-inode')
+				void options
+					.findInode?.(message.ino)
+					.catch((error: unknown) => debug('cannot find inode %s: %O', message.ino, error))
+					.then(fate => sendValue(message.reply, fate));
+			else
+				void onLeaseRequest?.(message.request).then(
+					result => message.result && sendResult(message.result, result),
+				);
 		},
 		...(workers !== undefined && {workers}),
 		...(onProblem !== undefined && {onProblem}),
 	});
-	dispatcher?.setNotifier(session.notifier);
+	notifier = session.notifier;
 	const pin = VirtualPin.take(mountpoint, options.tasks);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (handover === undefined) await pin;

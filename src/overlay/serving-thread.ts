@@ -7,7 +7,6 @@ import {RECORD_WAIT_MS} from '../store/journal/format.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../system/posix/files.ts';
-import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
 import {callMainThread, fetchFromMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
@@ -22,7 +21,8 @@ const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly f
 const control = new ControlBlock(fuse.control);
 const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
-const invalidateAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
+const invalidateAttributes = (nodeid: number): number =>
+	write(fuse.fd, encodeInvalInode(nodeid, 'attributes'));
 const post = (message: WorkerMessage): void => parentPort?.postMessage(message);
 const findInode = (ino: bigint): InodeFate | undefined =>
 	// Cast: overlay.ts sends the result of `OverlayOptions.findInode`.
@@ -55,9 +55,7 @@ serve(
 		isResent: () => control.isResent(fuse.slot),
 		beforeSlowCall,
 		mirrorDirectory: user.mirrorDirectory,
-		onValidation: user.validation
-			? (message: ValidationMessage) => parentPort?.postMessage(message)
-			: undefined,
+		onValidation: user.validation ? message => post({kind: 'validation', message}) : undefined,
 		history:
 			user.historyFileLimitBytes === undefined
 				? undefined

@@ -1,19 +1,25 @@
 /** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing filesystem. */
 import {release} from 'node:os';
-import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
+import {
+	type Caller,
+	type Entry,
+	type FilesystemOps,
+	type OpenReply,
+	type CreateReply,
+} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {countLinks} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, fdatasync, fsync, O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../system/posix/locks.ts';
-import {STATX} from '../../system/posix/statx.ts';
+import {S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
 import {NOT_DONE, idempotent, OUTCOME_UNKNOWN} from '../guard.ts';
-import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
+import {newIdentity, readIdentity} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
@@ -26,7 +32,6 @@ type FileOperations = Pick<
 	FilesystemOps,
 	'open' | 'create' | 'tmpfile' | 'flush' | 'release' | 'fsync' | 'fsyncdir'
 >;
-type CreateReply = Exclude<ReturnType<FilesystemOps['create']>, number>;
 
 /** Attempts of a CREATE that races with another node creating and removing the name. */
 const TRIES = 8;
@@ -66,12 +71,12 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 					if (isErrno(fd)) return fd;
 					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
 					if (killSuidgid) dropSetIds(fd, caller);
-					return openHandle(nodeid, fd, flags, generation);
+					return openHandle(caller, nodeid, fd, flags, generation);
 				}
 				const fd = resolver.openFile(nodeid, generation, openFlags);
 				if (isErrno(fd)) return fd;
 				const checked = opensForWriting(flags) ? ctx.checkFormerNames(fd, {nodeid}) : 0;
-				if (checked === 0) return openHandle(nodeid, fd, flags, generation);
+				if (checked === 0) return openHandle(caller, nodeid, fd, flags, generation);
 				close(fd);
 				return checked;
 			};
@@ -96,7 +101,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);
-						return buildCreateReply(fd, flags, generation, () => ctx.entry(parent, name));
+						return buildCreateReply(caller, fd, flags, generation, () => ctx.entry(parent, name));
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node created the file. With O_EXCL, only one caller may succeed.
@@ -117,7 +122,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						openat(directory, THIS_DIRECTORY, openFlags, mode & 0o7777),
 					);
 					if (isErrno(fd)) return fd;
-					return buildCreateReply(fd, flags, generation, () => {
+					return buildCreateReply(caller, fd, flags, generation, () => {
 						const identity = readIdentity(ctx.statx, newIdentity());
 						return ctx.buildEntry(ctx.inodes.referenceUnnamed(identity));
 					});
@@ -176,7 +181,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		if (isErrno(found)) return resolver.confirmEnoent(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
-		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
+		const isFile = getFileType(ctx.statx) === S_IFREG;
 		// ESTALE makes the kernel repeat the lookup, which handles other file types.
 		const checked =
 			result ||
@@ -194,6 +199,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 
 	/** Builds the reply to CREATE or TMPFILE. Closes `fd` on failure. */
 	const buildCreateReply = (
+		caller: Caller,
 		fd: number,
 		flags: number,
 		generation: number,
@@ -205,7 +211,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 			close(fd);
 			return reply;
 		}
-		const open = openHandle(reply.nodeid, fd, flags, generation);
+		const open = openHandle(caller, reply.nodeid, fd, flags, generation);
 		if (!isErrno(open)) return {entry: reply, open};
 		ctx.inodes.forget(reply.nodeid, 1);
 		return open;
@@ -214,12 +220,19 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 	/**
 	 * Creates a handle for the descriptor. Closes the descriptor and returns -ENFILE if the handle table is full.
 	 */
-	const openHandle = (nodeid: number, fd: number, flags: number, generation: number): OpenReply | Errno => {
+	const openHandle = (
+		caller: Caller,
+		nodeid: number,
+		fd: number,
+		flags: number,
+		generation: number,
+	): OpenReply | Errno => {
 		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
 		if (fh === 0) {
 			close(fd);
 			return Errno.ENFILE;
 		}
+		held.setOpener(fh, caller.pid);
 		return {fh, openFlags: bypassesCache(flags) ? FOPEN.DIRECT_IO : 0};
 	};
 
@@ -243,7 +256,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 	 * locks taken through this handle were already released by FLUSH.
 	 */
 	const releaseOfdLocks = (nodeid: number, fh: number): void => {
-		for (const lock of handles.pinLockHandles(nodeid))
+		for (const lock of handles.pinAll(nodeid, 'lock'))
 			reopener.unpinAfter(lock, () => {
 				if (decodeLocks(handles.getPayload(lock.fh)).via === fh) releaseLock(lock);
 			});

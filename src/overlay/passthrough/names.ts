@@ -1,16 +1,16 @@
 /** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing filesystem. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat} from '../../system/posix/files.ts';
+import {O, openat} from '../../system/posix/files.ts';
 import {AT, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../system/posix/names.ts';
-import {decodeStatx, STATX, type StatxSummary} from '../../system/posix/statx.ts';
+import {decodeStatx, STATX, type StatxSummary, S_IFDIR, getFileType} from '../../system/posix/statx.ts';
+import {closeAfter} from '../../system/posix/blocking.ts';
 import {asCaller} from '../as-caller.ts';
 import {type ThreadContext} from '../context.ts';
 import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
-import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock} from './cluster-lock.ts';
@@ -43,9 +43,7 @@ const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
 		const found = resolver.inDirectory(dentry.parent, generation, parentFd => {
 			const directory = openat(parentFd, dentry.name, DIRECTORY_ONLY);
 			if (isErrno(directory)) return resolver.confirmEnoent(directory, parentFd, dentry.name);
-			const result = resolver.statName(directory, name, ctx.statx);
-			close(directory);
-			return result;
+			return closeAfter(directory, fd => resolver.statName(fd, name, ctx.statx));
 		});
 		// The parent is gone too. The name is absent if its directory is.
 		return found === Errno.ESTALE
@@ -175,7 +173,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		if (isErrno(found) && isLost(found)) return found;
 		ctx.formerSize = 0;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
-		const isDirectory = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
+		const isDirectory = getFileType(ctx.statx) === S_IFDIR;
 		if (!isDirectory) ctx.formerSize = Number(ctx.statx.readBigUInt64LE(STATX.size));
 		return {
 			ino: ctx.statx.readBigUInt64LE(STATX.ino),

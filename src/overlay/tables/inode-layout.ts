@@ -1,5 +1,5 @@
 /** The layout of the inode table in shared memory. */
-import {S_IFDIR} from './identity.ts';
+import {S_IFDIR} from '../../system/posix/statx.ts';
 
 /** FUSE_ROOT_ID; the root has no name, is never freed and takes no references. */
 export const ROOT_NODEID = 1;
@@ -84,19 +84,6 @@ export const createInodeBuffer = (capacity: number): SharedArrayBuffer => {
 	shared[ROOT_NODEID * WORDS + FLAGS] = FLAG_USED;
 	shared[ROOT_NODEID * WORDS + TYPE] = S_IFDIR;
 	return buffer;
-};
-
-/**
- * Creates a function that maps a node ID to its unsigned inode number in the backing filesystem. It returns 0 for the
- * root, whose number is not stored.
- * @param buffer From `createInodeBuffer`.
- */
-export const createInoLookup = (buffer: SharedArrayBuffer): ((nodeid: number) => bigint) => {
-	const shared = new Int32Array(buffer);
-	return nodeid => {
-		const at = nodeid * WORDS;
-		return (BigInt(shared[at + INO_HIGH]! >>> 0) << 32n) | BigInt(shared[at + INO_LOW]! >>> 0);
-	};
 };
 
 /** The last known name of an inode. */

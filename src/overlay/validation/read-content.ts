@@ -1,18 +1,27 @@
 /** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
 import {entryPath} from '../../system/backing/beneath.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {close, O, openat, pread} from '../../system/posix/files.ts';
+import {O, openat, pread} from '../../system/posix/files.ts';
 import {cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {decodeStatx, STATX, STATX_SIZE} from '../../system/posix/statx.ts';
+import {
+	decodeStatx,
+	STATX,
+	STATX_SIZE,
+	S_IFDIR,
+	S_IFLNK,
+	S_IFMT,
+	S_IFREG,
+	getFileType,
+} from '../../system/posix/statx.ts';
 import {readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type HandleReopener} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
-import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type InodeResolver, statDescriptor} from '../inode-resolver.ts';
-import {reopen, procFdPath, readNames} from '../../system/posix/blocking.ts';
+import {reopen, procFdPath, readNames, closeAfter} from '../../system/posix/blocking.ts';
 import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
+import {type ThreadContext} from '../context.ts';
 
 /**
  * Maximum number of entries that a rename may move while validators exist. A larger tree yields EXDEV, so mv(1) copies
@@ -52,13 +61,8 @@ const readWhole = (fd: number, fresh: boolean): Buffer | Errno => {
 };
 
 /** Reopens the file of a descriptor, which may be an O_PATH one, and reads it. */
-const reopenAndRead = (fd: number, fresh = false): Buffer | Errno => {
-	const readFd = reopen(fd, O.RDONLY);
-	if (isErrno(readFd)) return readFd;
-	const content = readWhole(readFd, fresh);
-	close(readFd);
-	return content;
-};
+const reopenAndRead = (fd: number, fresh = false): Buffer | Errno =>
+	closeAfter(reopen(fd, O.RDONLY), readFd => readWhole(readFd, fresh));
 
 /** All that is needed to create a regular file or a symbolic link again. */
 export interface FileCopy {
@@ -96,15 +100,7 @@ export class ContentReader {
 	readonly #resolver: InodeResolver;
 	readonly #reopener: HandleReopener;
 
-	constructor({
-		guard,
-		resolver,
-		reopener,
-	}: {
-		guard: Guard;
-		resolver: InodeResolver;
-		reopener: HandleReopener;
-	}) {
+	constructor({guard, resolver, reopener}: Pick<ThreadContext, 'guard' | 'resolver' | 'reopener'>) {
 		this.#guard = guard;
 		this.#resolver = resolver;
 		this.#reopener = reopener;
@@ -130,8 +126,7 @@ export class ContentReader {
 			this.#resolver.inDirectory(parent, generation, directory => {
 				const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 				if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name) || fd;
-				const copy = copyDescriptor(fd);
-				close(fd);
+				const copy = closeAfter(fd, copyDescriptor);
 				// Retrying an unreadable file would use up the deadline of its removal.
 				return copy === Errno.EIO ? Errno.EINVAL : copy;
 			}),
@@ -146,26 +141,23 @@ export class ContentReader {
 	readTree(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | Errno {
 		return this.#guard.readForChange(generation =>
 			this.#resolver.inDirectory(parent, generation, directory => {
-				const found: FoundFile[] = [];
-				const walk = new TreeReader(this.#resolver, wanted, found);
-				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
-				return isErrno(result) ? result : found;
+				const walk = new TreeReader(this.#resolver, wanted);
+				return walk.enter(directory, name, Buffer.alloc(0), 0) || walk.found;
 			}),
 		);
 	}
 }
 
 class TreeReader {
+	readonly found: FoundFile[] = [];
 	readonly #resolver: InodeResolver;
 	readonly #wanted: (suffix: Buffer) => boolean;
-	readonly #found: FoundFile[];
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	#entries = 0;
 
-	constructor(resolver: InodeResolver, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+	constructor(resolver: InodeResolver, wanted: (suffix: Buffer) => boolean) {
 		this.#resolver = resolver;
 		this.#wanted = wanted;
-		this.#found = found;
 	}
 
 	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): 0 | Errno {
@@ -173,19 +165,17 @@ class TreeReader {
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		// After a spurious ENOENT the file would be moved without validation.
 		if (isErrno(fd)) return this.#resolver.confirmEnoent(fd, directory, name);
-		const result = this.#visit(fd, suffix, depth);
-		close(fd);
-		return result;
+		return closeAfter(fd, () => this.#visit(fd, suffix, depth));
 	}
 
 	#visit(fd: number, suffix: Buffer, depth: number): 0 | Errno {
 		const result = statDescriptor(fd, this.#statx);
 		if (isErrno(result)) return result;
-		const type = this.#statx.readUInt16LE(STATX.mode) & S_IFMT;
+		const type = getFileType(this.#statx);
 		if (type === S_IFREG && this.#wanted(suffix)) {
 			const content = reopenAndRead(fd);
 			if (isErrno(content)) return content;
-			this.#found.push({suffix, content});
+			this.found.push({suffix, content});
 		}
 		return type === S_IFDIR ? this.#children(fd, suffix, depth) : 0;
 	}

@@ -8,12 +8,11 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {F} from '../../system/posix/locks.ts';
 import {RENAME} from '../../system/posix/names.ts';
-import {STATX} from '../../system/posix/statx.ts';
+import {STATX, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
 import {type ValidatorClient} from './validator-client.ts';
 import {type StagedWrites} from './staged-writes.ts';
 import {type Guard, idempotent} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
-import {S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type ContentReader} from './read-content.ts';
@@ -166,8 +165,6 @@ export interface ValidationParts {
 
 /** FALLOC_FL_KEEP_SIZE only reserves space, which staged content does not need. */
 const KEEP_SIZE = 1;
-
-const isFailure = (result: unknown): boolean => isErrno(result);
 
 const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
 	const {staging, stagedWrites, guard} = parts;
@@ -378,7 +375,7 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 			const checked = size === undefined ? 0 : validateTruncate(caller, nodeid, size);
 			if (isErrno(checked)) return checked;
 			const result = ops.setattr(caller, nodeid, change);
-			if (!isFailure(result)) recordMetadata(nodeid, change);
+			if (!isErrno(result)) recordMetadata(nodeid, change);
 			return uncachedIfStaged(nodeid, result);
 		},
 	};

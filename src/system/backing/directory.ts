@@ -10,11 +10,10 @@ import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
 import {makeUniqueTime} from '../posix/attributes.ts';
-import {Errno, systemError} from '../posix/errno.ts';
+import {Errno, systemError, getSystemCode} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
-import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {decodeStatx, type StatxSummary, STATX, STATX_SIZE, S_IFDIR, S_IFMT} from '../posix/statx.ts';
 import {procFdPath} from '../posix/blocking.ts';
 import {type BytePath, pathToBytes} from '../util/byte-path.ts';
@@ -58,13 +57,6 @@ interface FileStat {
 	readonly mtimeMs: number;
 	/** 64 bits, unsigned: GlusterFS derives it from the gfid. */
 	readonly ino: bigint;
-}
-
-interface Space {
-	readonly totalBytes: number;
-	readonly availableBytes: number;
-	readonly files: number;
-	readonly freeFiles: number;
 }
 
 /** A directory entry. */
@@ -293,17 +285,6 @@ export class BackingDirectory {
 		};
 	}
 
-	/** Returns the capacity and free space of the filesystem, from statfs(2). */
-	async statfs(): Promise<Space> {
-		const s = await fs.statfs(await this.#resolve(''));
-		return {
-			totalBytes: s.blocks * s.bsize,
-			availableBytes: s.bavail * s.bsize,
-			files: s.files,
-			freeFiles: s.ffree,
-		};
-	}
-
 	/** Cached `read`, for files that are polled. An unchanged file costs one request to the servers instead of five. */
 	async readCached(path: string, maxBytes: number): Promise<Buffer | null> {
 		return this.#readCache.get(path, await this.#statFresh(path), async () => this.read(path, maxBytes));
@@ -401,7 +382,8 @@ export class BackingDirectory {
 			const fd = await open(await this.#resolve(directory), DIRECTORY);
 			this.#directoryCache.set(directory, fd);
 			return fd;
-		} catch {
+		} catch (error) {
+			if (getSystemCode(error) === undefined) throw error;
 			return undefined;
 		}
 	}
@@ -613,18 +595,6 @@ export class BackingDirectory {
 		await this.#syncParent(to);
 		if (paths.dirname(from) !== paths.dirname(to)) await this.#syncParent(from);
 		return true;
-	}
-
-	/** Reads an extended attribute with lgetxattr(2). Returns null if it is not set. */
-	async getxattr(path: string, name: string): Promise<Buffer | null> {
-		const value = Buffer.alloc(XATTR_SIZE_MAX);
-		const size = await pooled.lgetxattr(
-			cstring(await this.#resolve(path)),
-			cstring(name),
-			value,
-			value.length,
-		);
-		return size === Errno.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
 	/** Sets an extended attribute with lsetxattr(2). */

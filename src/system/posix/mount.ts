@@ -2,7 +2,7 @@
  * Mounts and unmounts filesystems, opens the root of a mount safely, and controls FUSE connections through fusectl.
  */
 import fs from 'node:fs';
-import {Errno, isErrno} from './errno.ts';
+import {Errno, isErrno, ignoreSystemError} from './errno.ts';
 import {close, O, openat} from './files.ts';
 import {AT, AT_FDCWD, bind, checkedStatus, cstring, type CString, EMPTY_PATH} from './libc.ts';
 import {STATX, statx, STATX_SIZE} from './statx.ts';
@@ -17,20 +17,10 @@ const sysUmount2 = bind<(target: CString, flags: number) => number>(
 );
 
 /** Flags of mount(2), linux/mount.h. */
-export const MS = {
-	RDONLY: 1,
-	NOSUID: 2,
-	NODEV: 4,
-	NOEXEC: 8,
-	REMOUNT: 32,
-	NOATIME: 1024,
-	BIND: 4096,
-	REC: 16384,
-	PRIVATE: 1 << 18,
-} as const;
+export const MS = {NOSUID: 2, NODEV: 4, NOEXEC: 8} as const;
 
 /** Flags of umount2(2). DETACH unmounts lazily: the path is freed at once, the filesystem after its last use. */
-export const MNT = {FORCE: 1, DETACH: 2, EXPIRE: 4} as const;
+export const MNT = {FORCE: 1, DETACH: 2} as const;
 /** umount2: do not follow a symbolic link at the end of the path. */
 export const UMOUNT_NOFOLLOW = 8;
 
@@ -96,14 +86,11 @@ const ensureFusectl = (): boolean => {
 	return mount('fusectl', CONNECTIONS, 'fusectl', MS.NOSUID | MS.NODEV | MS.NOEXEC, '') >= 0;
 };
 
-const openControl = (number: number, name: string, flags: number): number | undefined => {
-	try {
+const openControl = (number: number, name: string, flags: number): number | undefined =>
+	ignoreSystemError(() => {
 		ensureFusectl();
 		return fs.openSync(`${CONNECTIONS}/${number}/${name}`, flags);
-	} catch {
-		return undefined;
-	}
-};
+	});
 
 /**
  * The kernel's side of a FUSE mount. Aborting it fails every call that hangs in the mount, and ends the process that

@@ -4,9 +4,9 @@
  */
 import {readdirSync, readlinkSync} from 'node:fs';
 import {SocketAddress} from 'node:net';
-import {type Errno, isErrno} from './errno.ts';
-import {close} from './files.ts';
-import {bind, checked, syscallNumber} from './libc.ts';
+import {type Errno, isErrno, ignoreSystemError} from './errno.ts';
+import {close, pidfdOpen, pidfdGetfd} from './files.ts';
+import {bind} from './libc.ts';
 import {readFileOrEmpty} from './process-status.ts';
 
 export interface TcpSocket {
@@ -66,20 +66,14 @@ export const parseEndpointAddress = (endpoint: string): string => {
 /** Maps the inode of each socket of a process to its descriptor. Returns undefined if the process is gone. */
 export const listSocketDescriptors = (pid: number): ReadonlyMap<number, number> | undefined => {
 	const directory = `/proc/${pid}/fd`;
-	let names;
-	try {
-		names = readdirSync(directory);
-	} catch {
-		return undefined;
-	}
+	const names = ignoreSystemError(() => readdirSync(directory));
+	if (names === undefined) return undefined;
 	const descriptors = new Map<number, number>();
 	for (const name of names) {
-		try {
-			const inode = /^socket:\[(\d+)\]$/.exec(readlinkSync(`${directory}/${name}`))?.[1];
-			if (inode !== undefined) descriptors.set(Number(inode), Number(name));
-		} catch {
-			// Closed meanwhile.
-		}
+		// The descriptor may have been closed meanwhile.
+		const target = ignoreSystemError(() => readlinkSync(`${directory}/${name}`)) ?? '';
+		const inode = /^socket:\[(\d+)\]$/.exec(target)?.[1];
+		if (inode !== undefined) descriptors.set(Number(inode), Number(name));
 	}
 	return descriptors;
 };
@@ -121,9 +115,6 @@ const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int 
 const sysGetsockopt = bind<
 	(fd: number, level: number, name: number, value: Buffer, length: Uint32Array) => number
 >('int getsockopt(int fd, int level, int name, void *value, uint32_t *length)');
-const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
-	'long syscall(long number, long first, long second, long third)',
-);
 
 /**
  * Runs `use` on a duplicate of another process's socket, unless the process no longer has it. Needs Linux 5.6 and
@@ -133,9 +124,9 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
 const withSocket = (pid: number, inode: number, use: (fd: number) => void): 0 | Errno => {
 	const remoteFd = listSocketDescriptors(pid)?.get(inode);
 	if (remoteFd === undefined) return 0;
-	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
+	const pidfd = pidfdOpen(pid, 0);
 	if (isErrno(pidfd)) return pidfd;
-	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, remoteFd, 0));
+	const fd = pidfdGetfd(pidfd, remoteFd, 0);
 	close(pidfd);
 	if (isErrno(fd)) return listSocketDescriptors(pid)?.has(inode) === true ? fd : 0;
 	// The process may have reused the descriptor's number meanwhile.

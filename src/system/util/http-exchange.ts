@@ -20,8 +20,6 @@ export interface HttpRequestOptions {
 	readonly onData?: (chunk: Buffer) => void;
 	/** Opens a stream that receives the body of a 200 response, with backpressure and without a size limit. */
 	readonly openSink?: SinkOpener;
-	/** Called when the response headers arrive. */
-	readonly onAnswer?: () => void;
 }
 
 export interface HttpResponse {
@@ -55,7 +53,6 @@ export const sendHttpRequest = async (options: HttpRequestOptions): Promise<Http
 		request.on('error', reject);
 		request.on('response', response => {
 			const status = response.statusCode ?? 0;
-			options.onAnswer?.();
 			if (options.openSink !== undefined && status === 200) {
 				const written = {status, headers: response.headers, body: Buffer.alloc(0)};
 				pipeline(response, options.openSink(response)).then(() => resolve(written), reject);

@@ -2,7 +2,6 @@
 import test from 'ava';
 import {type Caller, type FilesystemOps, type SetAttr} from '../../../src/fuse/filesystem.ts';
 import {
-	sendValidationReply,
 	ValidatorClient,
 	type ValidationRequest,
 	type ValidationMessage,
@@ -12,7 +11,6 @@ import {StagedWrites} from '../../../src/overlay/validation/staged-writes.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeBuffer, ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
@@ -26,9 +24,10 @@ import {
 	StagingTable,
 } from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
+import {sendResult} from '../../../src/overlay/main-thread-call.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
-import {STATX, STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {STATX, STATX_SIZE, S_IFREG} from '../../../src/system/posix/statx.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
 
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
@@ -142,9 +141,12 @@ class SingleFileBacking {
 	}
 
 	#reply(message: ValidationMessage): void {
-		if (message.kind === 'take-removed') sendValidationReply(message.replyBuffer, false);
+		if (message.kind === 'take-removed') sendResult(message.replyBuffer, Errno.ENOENT);
 		else if ('replyBuffer' in message)
-			sendValidationReply(message.replyBuffer, message.kind !== 'check' || this.#accepts(message.request));
+			sendResult(
+				message.replyBuffer,
+				message.kind !== 'check' || this.#accepts(message.request) ? 0 : Errno.ECANCELED,
+			);
 	}
 
 	#accepts({content}: ValidationRequest): boolean {

@@ -4,8 +4,6 @@ import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {
-	fchmod,
-	fchown,
 	fstatfs,
 	futimens,
 	getInodeFlags,
@@ -13,8 +11,10 @@ import {
 	STATFS,
 	STATFS_SIZE,
 	utimensat,
+	fchmodat,
+	fchownat,
 } from '../../../../src/system/posix/attributes.ts';
-import {gettid, setfsuid} from '../../../../src/system/posix/credentials.ts';
+import {setfsuid} from '../../../../src/system/posix/credentials.ts';
 import {
 	DIRENT64,
 	DT,
@@ -28,7 +28,7 @@ import {
 	symlinkat,
 	unlinkat,
 } from '../../../../src/system/posix/names.ts';
-import {Errno, errnoName, getErrno, isErrno} from '../../../../src/system/posix/errno.ts';
+import {Errno, errnoName, getErrno, isErrno, ignoreSystemError} from '../../../../src/system/posix/errno.ts';
 import {
 	close,
 	copyFileRange,
@@ -88,10 +88,16 @@ test('getErrno returns the errno of a system error, and EIO for other errors', t
 	t.is(getErrno(new Error('other')), Errno.EIO);
 });
 
-test("the errno table matches this machine's", t => {
-	const table: Record<string, number> = Errno;
-	for (const [name, number] of Object.entries(os.constants.errno))
-		if (name in table) t.is(table[name], -number, name);
+test('ignoreSystemError hides a failed system call, but no programming error', t => {
+	t.is(
+		ignoreSystemError(() => fs.statSync('/proc/none')),
+		undefined,
+	);
+	t.throws(() => ignoreSystemError(() => fs.statSync('\0')), {instanceOf: TypeError});
+});
+
+test('an errno with two names has the name that Linux uses', t => {
+	t.deepEqual([-11, -95].map(errnoName), ['EAGAIN', 'EOPNOTSUPP']);
 });
 
 test('reads and writes at offsets, also through a view in the middle of a buffer', t => {
@@ -174,8 +180,8 @@ test('sets timestamps, modes and owners, and reads them back with statx', t => {
 	t.is(stat.readBigInt64LE(STATX.mtimeSec), 1n << 33n);
 	t.is(stat.readUInt32LE(STATX.mtimeNsec), 987654321);
 	t.is(futimens(fd, 'omit', 'now'), 0);
-	t.is(fchmod(fd, 0o4751), 0);
-	t.is(fchown(fd, KEEP_ID, KEEP_ID), 0);
+	t.is(fchmodat(root, cstring('times'), 0o4751), 0);
+	t.is(fchownat(fd, EMPTY_PATH, KEEP_ID, KEEP_ID, AT.EMPTY_PATH), 0);
 	t.is(statx(fd, EMPTY_PATH, AT.EMPTY_PATH, stat), 0);
 	t.is(stat.readBigInt64LE(STATX.atimeSec), -5n);
 	const real = fs.statSync(path.join(directory, 'times'), {bigint: true});
@@ -247,8 +253,7 @@ test('getdents64 lists every entry with its type', t => {
 	close(fd);
 });
 
-test('reads the thread ID, the filesystem uid and inode flags', t => {
-	t.true(gettid() > 0);
+test('reads the filesystem uid and inode flags', t => {
 	t.is(setfsuid(0xffffffff), process.getuid?.() ?? -1);
 	const fd = create('flags');
 	const flags = getInodeFlags(fd);
