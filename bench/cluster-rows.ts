@@ -1,4 +1,5 @@
 /** The rows of the benchmark, grouped by the setup that they share. */
+import {randomUUID} from 'node:crypto';
 import {readFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {
@@ -14,7 +15,7 @@ import {
 } from '../native-tests/support/clients/workloads.ts';
 import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {type Contender, listPids, type Setup, waitUntilWritable} from './contenders.ts';
-import {createChangedFilesRow, createNewFilesRow} from './deploy-rows.ts';
+import {createChangedFilesRow, createNewFilesRow, deployFiles} from './deploy-rows.ts';
 import {readAnonymousMib, readCpuMs, readRssMib} from './process-stats.ts';
 
 const LIGHT_READS = 4;
@@ -27,6 +28,9 @@ const STATUS_RUNS = 5;
 const MISSED_FILES = 50;
 /** How long a build gets to return to its mirror. */
 const MIRROR_WAIT_MS = 15_000;
+
+/** The unit for which the table shows the maximum of all rounds. */
+export const SLOWEST_PASS = 'ms of the slowest pass';
 
 /** The result of one round for one contender. */
 export interface Figures {
@@ -130,17 +134,46 @@ const STATUS_ROW: ClusterRow = {
 	},
 };
 
+/** Like `cp -a` and rsync, this sets the times of each link, which makes it hard to heal (GLUSTER.md G13). */
+const createMissedFiles = async ({hosts, target}: Store): Promise<unknown> => {
+	const script = `cd "$1"/work && for i in $(seq ${MISSED_FILES / 2}); do
+		echo $i >file-$2-$i && ln -s file-$2-$i link-$2-$i && touch -h link-$2-$i || exit
+	done`;
+	return hosts[0]!.shell(script, [target, randomUUID()]);
+};
+
 const REJOIN_ROW: ClusterRow = {
 	name: 'rejoin',
 	title: `from the start of a server that missed ${MISSED_FILES} files and links until all are healthy`,
-	async sample({hosts, target}, {rejoin}, round) {
-		// Like `cp -a` and rsync, this sets the times of each link, which makes it hard to heal (GLUSTER.md G13).
-		const script = `cd "$1"/work && for i in $(seq ${MISSED_FILES / 2}); do
-			echo $i >file-$2-$i && ln -s file-$2-$i link-$2-$i && touch -h link-$2-$i || exit
-		done`;
-		return {values: {ms: await rejoin?.(async () => hosts[0]!.shell(script, [target, String(round)]))}};
-	},
+	sample: async (store, {rejoin}) => ({values: {ms: await rejoin?.(async () => createMissedFiles(store))}}),
 };
+
+/** Times one `grep -r`. Requests are not counted, because that would delay its start. */
+const readOnce = async ({hosts, target}: Store, files: number, path: string): Promise<Figures> => ({
+	values: {ms: (await readTree({hosts, target}, files, 0, path)).ms * files},
+});
+
+/** Returns the row that reads the setup's tree once, as soon as a server has healed other files. */
+const createHealedRow = (files: number): ClusterRow => ({
+	name: 'healed',
+	title: `first \`grep -r\` of ${files} unchanged files after a heal`,
+	async sample(store, {rejoin}) {
+		if (rejoin === undefined) return {values: {ms: undefined}};
+		await rejoin(async () => createMissedFiles(store));
+		return readOnce(store, files, 'tree');
+	},
+});
+
+/** Returns the row that reads new files once, as soon as another node has deployed them. */
+const createDeployedRow = (files: number): ClusterRow => ({
+	name: 'deployed',
+	title: `first \`grep -r\` of ${files} files that another node has deployed`,
+	async sample(store, contender, round) {
+		if (!store.target.startsWith('/')) return {values: {ms: undefined}};
+		const name = `deployed-${round}`;
+		return deployFiles(contender, store.target, name, files, async () => readOnce(store, files, name));
+	},
+});
 
 /** The seventh field counts the written sectors of 512 bytes (Linux, Documentation/block/stat.rst). */
 const readWrittenKib = async (host: Host): Promise<number> => {
@@ -187,8 +220,11 @@ export const listRowGroups = (
 	treeFiles: number,
 ): ReadonlyArray<readonly [Setup, readonly ClusterRow[]]> => {
 	const grep = `\`grep -r\` of ${files} files`;
-	const readQuietly = async (store: Store): Promise<Figures> =>
-		toFigures(await readTree(store, files, grepSeconds), files);
+	const readQuietly = async (store: Store): Promise<Figures> => {
+		const run = await readTree(store, files, grepSeconds);
+		const {ms, requests} = toFigures(run, files).values;
+		return {values: {ms, [SLOWEST_PASS]: run.slowestPassMs, requests}, run};
+	};
 	const readUnderWriters = async (store: Store): Promise<Figures> =>
 		withStatusWriters(store, async () => readQuietly(store));
 	const rows: ClusterRow[] = [
@@ -211,6 +247,7 @@ export const listRowGroups = (
 			prepare: async () => delay(TRIM_INTERVAL_MS),
 		},
 		REJOIN_ROW,
+		createHealedRow(files),
 		{
 			name: 'down',
 			title: `${grep}, with writers and a server down`,
@@ -226,7 +263,7 @@ export const listRowGroups = (
 	return [
 		[{files}, rows],
 		[{files: 1, hasOwnDisks: true}, [DISK_ROW]],
-		[{files: 1}, [createNewFilesRow(newFiles)]],
+		[{files: 1}, [createNewFilesRow(newFiles), createDeployedRow(files)]],
 		[{files: treeFiles, fillsBricks: true}, [createChangedFilesRow(treeFiles)]],
 		[{files: manyFiles, fillsBricks: true}, [createLightRow('light-many', manyFiles), restart]],
 	];

@@ -10,7 +10,7 @@ import {buildOldCommit, provideOldCommit} from '../native-tests/support/daemon/o
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {type Lab} from '../native-tests/support/lab/lab.ts';
 import {repositoryPath} from '../native-tests/support/programs.ts';
-import {type ClusterRow, type Figures, listRowGroups} from './cluster-rows.ts';
+import {type ClusterRow, type Figures, listRowGroups, SLOWEST_PASS} from './cluster-rows.ts';
 import {
 	type Contender,
 	listPids,
@@ -22,7 +22,7 @@ import {
 	startHekafs,
 } from './contenders.ts';
 import {rotate} from './row.ts';
-import {computeSpread, formatSpread, line, type Spread, table} from './summary.ts';
+import {computeSpread, formatNumber, formatSpread, line, type Spread, table} from './summary.ts';
 import {drawChart, type Panel} from './chart.ts';
 
 const {values: options} = parseArgs({
@@ -154,7 +154,10 @@ const printRow = (row: ClusterRow, samples: readonly Figures[][]): void => {
 			),
 		);
 		const title = `${row.title}: ${unit}`;
-		const cells = spreads.map(spread => (spread === undefined ? '–' : formatSpread(spread)));
+		const cells = spreads.map(spread => {
+			if (spread === undefined) return '–';
+			return unit === SLOWEST_PASS ? formatNumber(spread.max) : formatSpread(spread);
+		});
 		print(line([row.isConsumption === true ? `${title}, mean` : title, ...cells]));
 		if (i === 0 && CHART_ROWS.has(row.name))
 			panels.push({title, values: spreads.map(spread => spread?.median)});

@@ -77,6 +77,23 @@ const timeCommands = async (
 	};
 };
 
+/** Deploys a new top-level directory on the second host, with `apply` or `cp -a`, and runs `measure` at once. */
+export const deployFiles = async (
+	contender: Contender,
+	target: string,
+	name: string,
+	files: number,
+	measure: () => Promise<Figures>,
+): Promise<Figures> => {
+	const paths = [findSource(contender, name), `${target}/${name}`] as const;
+	writeFiles(paths[0], files, files);
+	const argv = (await findCommand(contender, 'apply', ...paths)) ?? ['cp', '-a', ...paths];
+	await contender.lab.host(2).run(argv, LIMIT);
+	const figures = await measure();
+	await waitForMirrors(contender, ['diff', '-rq', paths[0], `${MIRROR}/${name}`]);
+	return figures;
+};
+
 /** Returns the row that creates a directory. Each command gets new content, which the history does not have yet. */
 export const createNewFilesRow = (files: number): ClusterRow => ({
 	name: 'apply-new',

@@ -2,7 +2,7 @@
 
 workload.py TARGET OPERATION PATH COUNT INTERVAL_S BYTES: repeats an operation, and prints the milliseconds of each.
 workload.py TARGET grep PATH FILES SECONDS: reads all files below PATH for that time, or once if it is 0, and prints the
-    milliseconds and the number of files read.
+    milliseconds, the number of files read, and the milliseconds of the slowest pass.
 """
 import base64, http.client, json, os, subprocess, sys, time
 
@@ -71,9 +71,12 @@ store = Etcd() if target.startswith('http://') else Files()
 start = time.monotonic()
 if operation == 'grep':
     files = store.grep(start + (seconds or float('inf')))
-    while time.monotonic() < start + seconds and files < MAX_PASSES * count:
+    # An interrupted first pass is scaled to all files.
+    slowest = (time.monotonic() - start) * count / files
+    while (pass_start := time.monotonic()) < start + seconds and files < MAX_PASSES * count:
         files += store.grep(start + seconds)
-    print(1000 * (time.monotonic() - start), files)
+        slowest = max(slowest, time.monotonic() - pass_start)
+    print(1000 * (time.monotonic() - start), files, 1000 * slowest)
 else:
     for n in range(count):
         if n > 0:

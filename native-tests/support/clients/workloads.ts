@@ -35,13 +35,15 @@ export interface Measurement {
 	readonly operations: number;
 	/** Mean time per operation. */
 	readonly ms: number;
+	/** For `readTree`: the time of the slowest pass over all files. */
+	readonly slowestPassMs?: number;
 	/** Of all nodes, including background work. */
 	readonly requests: RequestCounts | undefined;
 	/** The time during which requests were counted. */
 	readonly seconds: number;
 }
 
-type Timing = Pick<Measurement, 'operations' | 'ms'>;
+type Timing = Pick<Measurement, 'operations' | 'ms' | 'slowestPassMs'>;
 type Arguments = ReadonlyArray<string | number>;
 
 export const BURSTS = ['create', 'overwrite', 'replace'] as const;
@@ -136,13 +138,13 @@ export const withStatusWriters = async <T>(store: Store, action: () => Promise<T
 };
 
 /**
- * Runs `grep -r` on the files of `createTree`.
+ * Runs `grep -r` on a directory, by default that of `createTree`.
  * @param seconds The command is repeated or interrupted to take this long. With 0, it runs exactly once.
  */
-export const readTree = async (store: Store, files: number, seconds = 0): Promise<Measurement> =>
+export const readTree = async (store: Store, files: number, seconds = 0, path = 'tree'): Promise<Measurement> =>
 	measure(store, async () => {
-		const [ms, operations] = await runClient(store, ['grep', 'tree', files, seconds]);
-		return {operations: operations!, ms: ms! / operations!};
+		const [ms, operations, slowestPassMs] = await runClient(store, ['grep', path, files, seconds]);
+		return {operations: operations!, ms: ms! / operations!, slowestPassMs: slowestPassMs!};
 	});
 
 /** Runs `cat` on one file every two seconds. */
