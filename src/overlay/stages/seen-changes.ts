@@ -57,7 +57,7 @@ export const withSeenChanges = (
 		if ((isSameFile && isSameVersion(record.statx, current)) || !isFirstNote(path, String(crc32(current))))
 			return;
 		// Only a lookup proves which file has the name.
-		if (isSameFile || location.name === undefined) dirtyQueue.noteFile(ino, path, true);
+		if (isSameFile || location.name === undefined) dirtyQueue.noteRead(ino, path);
 		else dirtyQueue.noteName(path, {seen: 'present'});
 	};
 

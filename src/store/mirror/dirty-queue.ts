@@ -102,8 +102,8 @@ export class DirtyQueue {
 	}
 
 	/**
-	 * Reports that a client has read other content than the mirror has. If the attributes are the same, the client has
-	 * read a damaged replica, which must not replace the mirror's content and checksum. Never blocks.
+	 * Reports that a client has read another state of a file than the mirror has. The file is not copied if its attributes
+	 * are the same by then: either the mirror has caught up, or the client has read a damaged replica. Never blocks.
 	 */
 	noteRead(file: bigint, path: Uint8Array): void {
 		this.#note(file, path, {seen: 'present', isRead: true});

@@ -128,6 +128,8 @@ export class MirrorFollower {
 	#largest: readonly SizedFile[] = [];
 	/** Whether a wait for the next queued change is pending. It cannot be cancelled, so all mounts share one. */
 	#isListening = false;
+	/** See `ScanOptions.isUrgent`. Set until the task has no more work that is due. */
+	#isUrgent = false;
 	/** Why the mirror is not being updated, as a message for the admin. */
 	problem: string | undefined;
 	/** Duration of the last pass over the whole tree, in ms. */
@@ -230,13 +232,17 @@ export class MirrorFollower {
 	/**
 	 * Hastens the queued changes, and schedules a full scan if one is needed.
 	 * @param extent `readable` does not wait for the paths that are being retried. `listOutdatedPaths` names those.
+	 *   Only `all` makes the scans urgent.
 	 * @returns A function that tells whether all changes queued so far are applied.
 	 */
 	catchUp(extent: 'all' | 'readable' = 'all'): () => boolean {
 		const {head} = this.#ring;
 		if (this.#progress.needsScan) this.#schedule.scanWhenAffordable();
 		this.#progress.noteAwaited(head);
-		if (this.#progress.needsScan || head !== this.#progress.consumed) this.#wake();
+		if (this.#progress.needsScan || head !== this.#progress.consumed) {
+			this.#isUrgent ||= extent === 'all';
+			this.#wake();
+		}
 		return () =>
 			!this.#progress.needsScan &&
 			(extent === 'readable' || this.#retries.size === 0) &&
@@ -361,6 +367,7 @@ export class MirrorFollower {
 			const {head} = this.#ring;
 			const dueMs = Math.min(schedule.nextScanMs, this.#getApplyTimeMs(head));
 			if (this.#clock.now() < dueMs) {
+				this.#isUrgent = false;
 				this.#scheduleRun(mount, head, Math.min(dueMs, this.#nextMeasurementMs));
 				return;
 			}
@@ -491,6 +498,7 @@ export class MirrorFollower {
 				};
 			},
 			canContinue,
+			isUrgent: () => this.#isUrgent,
 			...more,
 		});
 		let result: T;

@@ -52,6 +52,8 @@ export class ScanSchedule {
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
 	#cooldownUntilMs = 0;
 	#remoteCooldownUntilMs = 0;
+	/** The end of the pause after a failure, which applies even if a reader waits. */
+	#retryMs = 0;
 	/** The paths of the previous batch, and when it ended. */
 	#previous: {readonly paths: ReadonlySet<BytePath | null>; readonly endMs: number} | undefined;
 	/** The last queue position passed to `getApplyTimeMs`, and when the first and the last unapplied change were noticed. */
@@ -86,15 +88,17 @@ export class ScanSchedule {
 	}
 
 	/**
-	 * Returns when the queued changes should be applied.
+	 * Returns when the queued changes should be applied. A reader that waits ends any cooldown, because it loads the
+	 * servers more than the follower does.
 	 * @param head The queue's position, which shows whether changes are still arriving.
 	 * @param urgency `awaited` if a reader waits for a change; otherwise `local` if one was made or seen on this node.
 	 */
 	getApplyTimeMs(head: number, urgency: 'awaited' | 'local' | 'remote'): number {
+		if (urgency === 'awaited') return this.#retryMs;
 		const now = this.#clock.now();
 		if (this.#burst?.head !== head) this.#burst = {head, firstMs: this.#burst?.firstMs ?? now, lastMs: now};
 		const {firstMs, lastMs} = this.#burst;
-		const pauseMs = urgency === 'awaited' ? 0 : Math.min(lastMs + DEBOUNCE_MS, firstMs + DEBOUNCE_MAX_MS);
+		const pauseMs = Math.min(lastMs + DEBOUNCE_MS, firstMs + DEBOUNCE_MAX_MS);
 		return Math.max(this.#cooldownUntilMs, pauseMs, urgency === 'remote' ? this.#remoteCooldownUntilMs : 0);
 	}
 
@@ -180,7 +184,7 @@ export class ScanSchedule {
 	recordFailure(): void {
 		const now = this.#clock.now();
 		this.#nextScanMs = this.isScanDue ? now + RETRY_MS : Math.min(this.#nextScanMs, now + RETRY_MS);
-		this.#cooldownUntilMs = now + RETRY_REPORTED_MS;
+		this.#cooldownUntilMs = this.#retryMs = now + RETRY_REPORTED_MS;
 		this.#affordableMs = Math.max(this.#affordableMs, now + RETRY_MS);
 	}
 

@@ -34,7 +34,7 @@ import {
 	type ContentSink,
 	statAt,
 	measureTree,
-	readDirectory,
+	readNames,
 	isGone,
 	lookUp,
 	type SourceEntry,
@@ -87,8 +87,10 @@ export interface ScanOptions {
 	readonly isHealed: () => boolean;
 	/** As `HiddenDirectoryCheck.mayHide`. Absent without a GlusterFS client. */
 	readonly mayHideDirectory?: (() => Promise<boolean>) | undefined;
-	/** Called between names, so that other scans can run. */
+	/** Called while no file is being read, so that other scans can run. */
 	readonly between?: () => Promise<void>;
+	/** Whether a client waits for the mirror. Otherwise the scan reads one file at a time, to spare the servers. */
+	readonly isUrgent?: () => boolean;
 	/** Called before `scanPaths` compares a name. The result is called with its inode number once the mirror has it. */
 	readonly onCompare?: (path: BytePath) => (ino: bigint) => void;
 	/** Called for each difference. `isSubtree` is set if a directory has appeared, moved or vanished. */
@@ -125,6 +127,8 @@ const HIDDEN = assumeBytePath('.hekafs');
 const DOT = assumeBytePath('.');
 /** A new directory with more names than this is flushed with one syncfs(2) instead of one fsync(2) per name. */
 const FSYNC_EACH_MAX = 64;
+/** The files that an urgent scan reads at once. Each occupies a thread of libuv's pool if the mount hangs. */
+const CONCURRENT_FILES = 16;
 
 /** Smaller files are mirrored without checking the free space. */
 const LARGE_FILE_BYTES = 1 << 20;
@@ -233,21 +237,44 @@ export class Scan {
 			try {
 				const own = await this.#syncAttributes(directory);
 				if (isErrno(own)) await this.#handleError(parent, own);
-				for (const path of indexes.map(i => paths[i]!)) {
-					await this.#options.between?.();
+				const names = indexes.map(i => getBaseName(paths[i]!));
+				await this.#forEachName(directory, names, async (name, deferred) => {
+					const path = joinPath(parent, name);
 					const onMirrored = this.#options.onCompare?.(path);
-					const statx =
-						path === '' ? own : await this.#compareEntry(directory, getBaseName(path), deep.has(path));
-					if (typeof statx !== 'object') continue;
+					const statx = path === '' ? own : await this.#compareEntry(directory, name, deep.has(path), deferred);
+					if (typeof statx !== 'object') return;
 					found.set(path, statx);
 					onMirrored?.(getIno(statx));
-				}
+				});
 			} finally {
 				close(directory.source);
 				close(directory.mirror);
 			}
 		}
 		return found;
+	}
+
+	/**
+	 * Runs `compare` for names in one directory, several at once if the scan is urgent. A name that `compare` adds to
+	 * `deferred` is compared again afterwards, alone.
+	 */
+	async #forEachName(
+		{isStaged}: DirectoryPair,
+		names: readonly BytePath[],
+		compare: (name: BytePath, deferred?: BytePath[]) => Promise<unknown>,
+	): Promise<void> {
+		const {between, isUrgent} = this.#options;
+		for (let done = 0; done < names.length;) {
+			if (!isStaged) await between?.();
+			const batch = names.slice(done, done + (isUrgent?.() === true ? CONCURRENT_FILES : 1));
+			done += batch.length;
+			const deferred = batch.length === 1 ? batch : [];
+			const running = batch.length === 1 ? [] : batch.map(async name => compare(name, deferred));
+			// The directory's descriptors must stay open until all calls have ended, even if one has failed.
+			await Promise.allSettled(running);
+			await Promise.all(running);
+			for (const name of deferred) await compare(name);
+		}
 	}
 
 	/**
@@ -401,13 +428,12 @@ export class Scan {
 		this.files++;
 		try {
 			const missing = new Set(await listNames(directory.mirror));
-			for await (const entry of readDirectory(directory.source)) {
-				if (isErrno(entry)) return entry;
-				const [name, listed] = entry;
-				missing.delete(name);
-				if (!directory.isStaged) await this.#options.between?.();
-				await this.#compareEntry(directory, name, true, listed);
-			}
+			const names = await readNames(directory.source);
+			if (isErrno(names)) return names;
+			for (const name of names) missing.delete(name);
+			await this.#forEachName(directory, names, async (name, deferred) =>
+				this.#compareEntry(directory, name, true, deferred),
+			);
 			for (const name of missing) await this.#removeEntry(directory, name);
 			return statx;
 		} finally {
@@ -417,30 +443,32 @@ export class Scan {
 
 	/**
 	 * Compares one directory entry. An unreadable entry retains its previous state.
-	 * @param listed Its attributes, if the listing has provided them.
-	 * @returns Its attributes; undefined if it is gone or unreadable.
+	 * @param deferred Given while other entries are being compared. Receives the name of a directory or a large file
+	 *   instead, because the scan's state and the check of the free space allow only one of those at a time.
+	 * @returns Its attributes; undefined if it is gone, unreadable or deferred.
 	 */
 	async #compareEntry(
 		directory: DirectoryPair,
 		name: BytePath,
 		isDeep: boolean,
-		listed?: Buffer | Errno,
+		deferred?: BytePath[],
 	): Promise<Buffer | undefined> {
 		this.#checkCanContinue();
 		if (directory.path === '' && name === HIDDEN) return undefined;
 		for (let attempt = 1; attempt <= READ_ATTEMPTS; attempt++) {
-			using found =
-				attempt === 1 && listed !== undefined ? undefined : await lookUp(directory.source, name, attempt > 1);
-			const statx = found?.statx ?? listed!;
+			using found = await lookUp(directory.source, name, attempt > 1);
+			const {statx, fd} = found;
 			// A persistent ESTALE means that the directory is gone.
 			if (statx === Errno.ENOENT || (statx === Errno.ESTALE && attempt === READ_ATTEMPTS)) {
 				if (await this.#isSpuriousEnoent(directory, name)) break;
 				await this.#removeEntry(directory, name);
 				return undefined;
 			}
-			const result = isErrno(statx)
-				? statx
-				: await this.#syncEntry(directory, name, {statx, fd: found?.fd}, isDeep);
+			if (deferred && !isErrno(statx) && (isDirectory(statx) || getSize(statx) >= LARGE_FILE_BYTES)) {
+				deferred.push(name);
+				return undefined;
+			}
+			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, {statx, fd}, isDeep);
 			if (!isErrno(result)) {
 				this.#options.known.add(result, joinPath(directory.path, name));
 				this.#noteLinks(result);

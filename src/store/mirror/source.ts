@@ -103,22 +103,27 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
 };
 
 /**
- * Yields the names and attributes in a directory that is open for reading, without `.` and `..`. On failure, the last
- * item is a negative errno.
+ * Lists a directory that is open for reading, without `.` and `..`. Unlike readdir(3), this does not take ENOENT for the
+ * end of the directory.
  */
+export const readNames = async (fd: number): Promise<readonly BytePath[] | Errno> => {
+	const records = Buffer.allocUnsafe(LIST_BYTES);
+	const names: BytePath[] = [];
+	for (;;) {
+		const size = await pooled.getdents64(fd, records);
+		if (isErrno(size)) return size;
+		if (size === 0) return names.filter(name => name !== '.' && name !== '..');
+		for (const [bytes] of parseDirents(records, size)) names.push(toBytePath(bytes));
+	}
+};
+
+/** Like `readNames`, but yields each name with its attributes. On failure, the only item is a negative errno. */
 export async function* readDirectory(
 	fd: number,
 ): AsyncGenerator<readonly [BytePath, Buffer | Errno] | Errno> {
-	const records = Buffer.allocUnsafe(LIST_BYTES);
-	for (;;) {
-		const size = await pooled.getdents64(fd, records);
-		if (isErrno(size)) yield size;
-		if (size <= 0) return;
-		for (const [bytes] of parseDirents(records, size)) {
-			const name = toBytePath(bytes);
-			if (name !== '.' && name !== '..') yield [name, await statAt(fd, name)];
-		}
-	}
+	const names = await readNames(fd);
+	if (isErrno(names)) yield names;
+	else for (const name of names) yield [name, await statAt(fd, name)];
 }
 
 /**
