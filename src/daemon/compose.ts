@@ -3,6 +3,7 @@ import {runControlCommand, assembleCluster, type ClusterParts} from '../cluster/
 import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
+import {isFullyConnected} from '../heal/probe.ts';
 import {isSetInUse} from '../heal/cluster-view.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type ProblemSetter} from '../heal/problems.ts';
@@ -195,10 +196,12 @@ export class Components {
 	/** The control loop has set the gate. */
 	#onDecision(decision: ControllerDecision): void {
 		const {node, loop, discovery, store, repair, cluster} = this;
-		if (node.current?.set !== undefined) store.journal.followLineage(formatLineageId(node.current.set));
+		const set = node.current?.set;
+		if (set !== undefined) store.journal.followLineage(formatLineageId(set));
 		discovery.pollIfNeeded();
 		repair.trackDecision(decision);
-		store.mirror?.tick(decision.verdict === 'agreed', discovery.members().length + 1);
+		const isConnected = set !== undefined && isFullyConnected(node.probe, set);
+		store.mirror?.tick(decision.verdict === 'agreed', discovery.members().length + 1, isConnected);
 		cluster.reporter.onDecision(decision);
 		cluster.page.recordTick(decision.health, loop.heals?.pending ?? 0);
 		this.#checkCalls();

@@ -52,6 +52,12 @@ export interface ChangedFile {
 
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isRead' | 'directory' | 'seen'>>;
 
+/** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
+export interface RemoteChange extends NameReport {
+	readonly path: Uint8Array | null;
+	readonly file?: bigint;
+}
+
 /** A change with `seen` set, serialized for the next hekafsd. `file` is in decimal. */
 export type SeenRecord = readonly [
 	path: BytePath | null,

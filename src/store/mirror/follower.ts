@@ -13,8 +13,9 @@ import {STATX_SIZE} from '../../system/posix/statx.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type Clock, pollUntil, withTimeout} from '../../system/util/wait.ts';
-import {type ChangedFile, DirtyQueue, type NameReport} from './dirty-queue.ts';
-import {findDifferingPaths, type TreeListings} from './listings.ts';
+import {type ChangedFile, DirtyQueue, type RemoteChange} from './dirty-queue.ts';
+import {DivergentPaths} from './divergent-paths.ts';
+import {findDifferingPaths, LISTED_MIN_ENTRIES, type TreeListings} from './listings.ts';
 import {MetadataCache} from './metadata-cache.ts';
 import {MirrorProgress} from './progress.ts';
 import {RetryList} from './retry-list.ts';
@@ -30,8 +31,6 @@ import {applyChanges, listPaths} from './apply-changes.ts';
 
 const debug = createDebug('hekafs:mirror');
 
-/** Scanning the mount for fewer entries costs less than starting the processes that list the mirror and the bricks. */
-const LISTED_MIN_ENTRIES = 200;
 /** How often reported changes are applied while the bricks are being listed. */
 const LISTING_POLL_MS = 100;
 /** Longer than a change of the server set takes. */
@@ -59,12 +58,6 @@ export interface MirrorFollowerOptions {
 	readonly listings?: TreeListings;
 	readonly onDifference?: ScanOptions['onDifference'];
 	readonly beforeReplacing?: ScanOptions['beforeReplacing'];
-}
-
-/** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
-export interface RemoteChange extends NameReport {
-	readonly path: Uint8Array | null;
-	readonly file?: bigint;
 }
 
 /** The mount that is followed. */
@@ -107,6 +100,7 @@ export class MirrorFollower {
 	readonly #metadata: MetadataCache;
 	readonly #schedule: ScanSchedule;
 	readonly #retries: RetryList;
+	readonly #divergent: DivergentPaths;
 	readonly #index = new PathIndex();
 	/** See `ScanOptions.suspects`. */
 	readonly #suspects = new Set<bigint>();
@@ -150,6 +144,7 @@ export class MirrorFollower {
 		});
 		this.#ring = new DirtyQueue(options.ring);
 		this.#progress = new MirrorProgress(this.#ring);
+		this.#divergent = new DivergentPaths(this.#ring);
 		this.#schedule = new ScanSchedule(clock, options.scanEveryMs);
 		this.#retries = new RetryList(clock);
 		this.#metadata = new MetadataCache({
@@ -209,6 +204,29 @@ export class MirrorFollower {
 		this.#progress.requireScan('distrusted');
 	}
 
+	/** Like `distrust`, but for the end of a heal, after which it may suffice to compare `DivergentPaths`. */
+	noteHeal(): void {
+		this.#progress.noteHeal();
+		this.#queueDivergent();
+	}
+
+	/** See `DivergentPaths.observe`. */
+	observeConnections(generation: number, servers: number): void {
+		this.#divergent.observe(generation, servers);
+		if (this.#divergent.isDue || this.#progress.isHealUnqueued) this.#wake();
+	}
+
+	#queueDivergent(): void {
+		if (!this.#progress.isHealUnqueued || this.#divergent.isPending) return;
+		const changes = this.#divergent.take();
+		if (changes === undefined) {
+			this.distrust();
+			this.#schedule.scanWhenAffordable();
+		} else this.queueRemoteChanges(changes);
+		this.#progress.noteHealQueued();
+		this.#wake();
+	}
+
 	/**
 	 * Lists the paths at or below which the mirror may lack a change that has been queued. The attributes of their parent
 	 * directories may be outdated too. The empty path stands for the root's own attributes.
@@ -216,7 +234,8 @@ export class MirrorFollower {
 	 */
 	listOutdatedPaths(): readonly BytePath[] | undefined {
 		const {head} = this.#ring;
-		const queued = this.#progress.needsScan ? undefined : this.#ring.readFrom(this.#progress.consumed);
+		const {needsScan, isHealUnqueued, consumed} = this.#progress;
+		const queued = needsScan || isHealUnqueued ? undefined : this.#ring.readFrom(consumed);
 		if (queued === undefined || ((queued.next - head) | 0) < 0) return undefined;
 		if (queued.changes.some(({file, path}) => file === 0n && path === null)) return undefined;
 		return [...this.#retries.paths, ...queued.changes.flatMap(change => listPaths(change, this.#index))];
@@ -243,10 +262,7 @@ export class MirrorFollower {
 			this.#isUrgent ||= extent === 'all';
 			this.#wake();
 		}
-		return () =>
-			!this.#progress.needsScan &&
-			(extent === 'readable' || this.#retries.size === 0) &&
-			this.#progress.hasConsumed(head);
+		return () => this.#progress.hasCaughtUp(head) && (extent === 'readable' || this.#retries.size === 0);
 	}
 
 	/**
@@ -364,16 +380,19 @@ export class MirrorFollower {
 		const schedule = this.#schedule;
 		while (this.#mount === mount) {
 			if (this.#clock.now() >= this.#nextMeasurementMs) await this.#measure(mount);
+			this.#queueDivergent();
 			const {head} = this.#ring;
 			const dueMs = Math.min(schedule.nextScanMs, this.#getApplyTimeMs(head));
-			if (this.#clock.now() < dueMs) {
+			if (this.#clock.now() < dueMs && !this.#divergent.isDue) {
 				this.#isUrgent = false;
 				this.#scheduleRun(mount, head, Math.min(dueMs, this.#nextMeasurementMs));
 				return;
 			}
 			const start = this.#clock.now();
 			try {
-				await (schedule.isScanDue ? this.#fullScan(mount) : this.#applyReported(mount));
+				if (schedule.isScanDue) await this.#fullScan(mount);
+				else if (this.#divergent.isDue) await this.#compareListings(mount, 'connected');
+				else await this.#applyReported(mount);
 			} catch (error) {
 				if (this.#mount === mount) this.#handleFailure(error, start);
 			}
@@ -581,22 +600,18 @@ export class MirrorFollower {
 		const [checkedMs, startMs] = [Date.now(), this.#clock.now()];
 		const before = this.getMetadata(filesystem);
 		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
-		// A pass can take long, so reported changes are applied in between.
-		const between = async (): Promise<void> => {
-			if (this.#clock.now() >= this.#getApplyTimeMs(this.#ring.head)) await this.#applyReported(mount);
-		};
 		const {revision} = this.#ring;
 		const suspects = [...this.#suspects];
 		this.#index.beginPass();
 		const {scan, isWalked} = await this.#scan(
 			mount,
 			async each => {
-				const paths = before && (await this.#compareListings(isRoutine, between));
+				const paths = await this.#compareListings(mount, isRoutine ? 'one' : 'connected');
 				if (paths === undefined) await (before === undefined ? each.buildTree(first) : each.scanAll());
 				else await each.scanPaths([...new Set([...paths, ...suspects.flatMap(ino => this.#index.get(ino))])]);
 				return {scan: each, isWalked: paths === undefined};
 			},
-			{between, verifies: !this.#isVerified},
+			{between: async () => this.#applyIfDue(mount), verifies: !this.#isVerified},
 		);
 		const {files, bytes, changes, unreadable} = scan;
 		this.#retries.update([], unreadable);
@@ -623,28 +638,44 @@ export class MirrorFollower {
 	 * @returns undefined if the mount must be scanned instead.
 	 */
 	async #compareListings(
-		isRoutine: boolean,
-		between: () => Promise<void>,
+		mount: FollowedMount,
+		extent: 'one' | 'connected',
 	): Promise<readonly BytePath[] | undefined> {
 		const {listings} = this.#options;
-		if (listings === undefined || this.#store.files < LISTED_MIN_ENTRIES) return undefined;
-		const mirrored = this.#indexMirror(listings);
-		const compare = async () =>
-			findDifferingPaths(mirrored, listings.listBricks(isRoutine ? 'one' : 'connected'));
+		const endListing = extent === 'connected' ? this.#divergent.beginListing() : undefined;
+		const hasMirror = this.getMetadata(mount.filesystem) !== undefined;
+		if (listings === undefined || !hasMirror || this.#store.files < LISTED_MIN_ENTRIES) {
+			endListing?.(0, []);
+			return undefined;
+		}
+		const mirrored = this.#indexMirror(mount, listings);
+		const compare = async (): Promise<readonly BytePath[]> => {
+			const bricks = listings.listBricks(extent);
+			const [paths, digests] = [await findDifferingPaths(mirrored, bricks), await mirrored];
+			endListing?.(
+				bricks.length,
+				paths.map(path => ({...toRescan(path), isRenamed: !digests.has(path)})),
+			);
+			return paths;
+		};
 		const differing = compare().catch((error: unknown) => {
 			debug('cannot compare the listings: %o', error);
+			endListing?.(0, []);
 			return undefined;
 		});
+		// The task does not wait for the listings if a reported change fails meanwhile.
+		void differing.then(mount.task.wake);
 		// A change that names only an inode would be lost before the index is complete.
 		await mirrored.catch(() => undefined);
-		while ((await withTimeout(differing, LISTING_POLL_MS, () => null, this.#clock)) === null) await between();
+		while ((await withTimeout(differing, LISTING_POLL_MS, () => null, this.#clock)) === null)
+			await this.#applyIfDue(mount);
 		debug('differing paths: %o', await differing);
 		return differing;
 	}
 
 	/** Returns the mirror's digests by path. */
-	async #indexMirror(listings: TreeListings): Promise<ReadonlyMap<BytePath, number>> {
-		const [digests, mount] = [new Map<BytePath, number>(), this.#mount!];
+	async #indexMirror(mount: FollowedMount, listings: TreeListings): Promise<ReadonlyMap<BytePath, number>> {
+		const digests = new Map<BytePath, number>();
 		let bytes = 0;
 		for await (const page of listings.listMirror(!this.#isVerified))
 			for (const [path, digest, ino, links, size] of page) {
@@ -656,6 +687,11 @@ export class MirrorFollower {
 		if (digests.size === 0) throw new HekafsError('HEKAFS_STATE_INVALID', 'the mirror was deleted');
 		Object.assign(this.#store, {files: digests.size, bytes});
 		return digests;
+	}
+
+	/** Called during a pass, which can take long. */
+	async #applyIfDue(mount: FollowedMount): Promise<void> {
+		if (this.#clock.now() >= this.#getApplyTimeMs(this.#ring.head)) await this.#applyReported(mount);
 	}
 
 	/** Applies the queued changes, and retries the unreadable paths that are due. */
@@ -691,6 +727,7 @@ export class MirrorFollower {
 			return {isFound, failed: scan.unreadable};
 		};
 		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});
+		debug('applied %d changes in %d ms', changes.length, Math.round(this.#clock.now() - startMs));
 		this.#retries.update(retried, failed, this.#clock.now() - startMs);
 		return isFound;
 	}

@@ -4,6 +4,9 @@
  */
 import {type BytePath, getParentPath} from '../../system/util/byte-path.ts';
 
+/** Scanning the mount for fewer entries costs less than starting the processes that list the mirror and the bricks. */
+export const LISTED_MIN_ENTRIES = 200;
+
 /** A path and a digest of the attributes that clients see. The digest is 0 if the entry is damaged. */
 export type ListedEntry = readonly [path: BytePath, digest: number];
 

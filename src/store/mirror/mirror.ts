@@ -9,7 +9,8 @@ import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {pathToBytes, type BytePath} from '../../system/util/byte-path.ts';
 import {type Task} from '../../system/util/tasks.ts';
-import {MirrorFollower, type MirrorFollowerOptions, type RemoteChange} from './follower.ts';
+import {type RemoteChange} from './dirty-queue.ts';
+import {MirrorFollower, type MirrorFollowerOptions} from './follower.ts';
 import {PendingCommits} from './pending-commits.ts';
 import {type MirrorMetadata} from './record.ts';
 import {ScanAbortedError} from './scan.ts';
@@ -187,14 +188,14 @@ export class Mirror {
 	}
 
 	/**
-	 * Makes `catchUp` wait for a full scan if the tree may have changed in ways that the journals do not show. Call after
+	 * Makes `catchUp` wait for a comparison if the tree may have changed in ways that the journals do not show. Call after
 	 * reading the journals to their end, so that the scan covers the records that are skipped at startup.
 	 * @param scanStamp As in `WritersState`.
 	 * @param syncEpoch From `GateReader`, read before the scan stamp.
 	 */
 	setBasis(scanStamp: bigint, syncEpoch: number): void {
-		if (scanStamp !== this.#basis?.scanStamp || syncEpoch !== this.#basis.syncEpoch)
-			this.#follower.distrust();
+		if (scanStamp !== this.#basis?.scanStamp) this.#follower.distrust();
+		else if (syncEpoch !== this.#basis.syncEpoch) this.#follower.noteHeal();
 		this.#basis = {scanStamp, syncEpoch};
 	}
 
@@ -232,12 +233,15 @@ export class Mirror {
 	/**
 	 * Starts following the current generation once it is verified. Called after each decision of the control loop.
 	 * @param nodes Number of nodes in the cluster.
+	 * @param isFullyConnected Whether the current mount is connected to all its servers.
 	 */
-	tick(agreed: boolean, nodes: number): void {
+	tick(agreed: boolean, nodes: number, isFullyConnected: boolean): void {
 		const node = this.#node();
 		const {current} = node;
 		this.#follower.cluster = {nodes, slowdown: node.scaleInterval(1)};
 		this.#isAgreed = agreed && current?.set !== undefined && node.state !== undefined;
+		const servers = this.#isAgreed && isFullyConnected ? current?.set?.servers.length : undefined;
+		this.#follower.observeConnections(current?.generation ?? 0, servers ?? 0);
 		if (!this.#isAgreed || current?.set === undefined) return;
 		// Checks pause without a verified mount, and the interval gets shorter when an idle node is used.
 		if (node.ports.now() >= this.#checkEndedMs + node.scaleInterval(CHECK_EVERY_MS)) this.#checks.wake();

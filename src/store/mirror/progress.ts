@@ -27,6 +27,8 @@ export class MirrorProgress {
 	#applied: number | undefined;
 	/** The position that a reader waits for. */
 	#awaited: number | undefined;
+	/** After a heal: the position after the changes that compare its paths again, until they are consumed. */
+	#healedAt: number | 'unqueued' | undefined;
 	/** The positions after the last local change and after the last remote change. */
 	readonly #upTo = {local: 0, remote: 0};
 
@@ -42,6 +44,27 @@ export class MirrorProgress {
 
 	hasConsumed(position: number): boolean {
 		return isAtOrAfter(this.#consumed, position);
+	}
+
+	/** Whether the changes before this position were processed, and no scan or heal remains to be. */
+	hasCaughtUp(position: number): boolean {
+		return !this.needsScan && this.#healedAt === undefined && this.hasConsumed(position);
+	}
+
+	/** Whether a heal has ended, and the queue does not show yet which paths it may have changed. */
+	get isHealUnqueued(): boolean {
+		return this.#healedAt === 'unqueued';
+	}
+
+	noteHeal(): void {
+		this.#healedAt = 'unqueued';
+	}
+
+	/** Call after queuing the paths of the heal, or after requiring a scan instead. */
+	noteHealQueued(): void {
+		const {head} = this.#ring;
+		this.#healedAt = head === this.#consumed ? undefined : head;
+		this.noteAwaited(head);
 	}
 
 	get isBehind(): boolean {
@@ -123,6 +146,7 @@ export class MirrorProgress {
 	advance(upTo: number, retries: {readonly size: number; readonly persistent: number}): void {
 		this.#consumed = upTo;
 		if (isAtOrAfter(upTo, this.#awaited ?? upTo)) this.#awaited = undefined;
+		if (typeof this.#healedAt === 'number' && isAtOrAfter(upTo, this.#healedAt)) this.#healedAt = undefined;
 		if (this.isBehind) return;
 		// Waiting for a path that stays unreadable would be in vain.
 		if (retries.size === retries.persistent) this.#applied = upTo;

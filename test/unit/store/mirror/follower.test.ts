@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {listMirror} from '../../../../src/repair/scrub/list-tree.ts';
-import {type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
+import {type MirrorFollower, type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
 import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {setxattr} from '../../../../src/system/posix/xattr.ts';
@@ -478,9 +478,14 @@ const restartWithListings = async (
 		yield listMirror(directory, null, Infinity, verifies).listed;
 	}
 	async function* listBrick(brick: ScratchMirror) {
+		await listed.delay;
 		for await (const page of list(brick)) yield page.map(([path, digest]) => [path, digest] as const);
 	}
-	const listBricks = (extent: string) => bricks.slice(0, extent === 'one' ? 1 : 2).map(listBrick);
+	const listed = {count: 0, delay: Promise.resolve()};
+	const listBricks = (extent: string) => {
+		listed.count++;
+		return bricks.slice(0, extent === 'one' ? 1 : 2).map(listBrick);
+	};
 	const follower = mirror.follower({
 		listings: {
 			listMirror: verifies => list(mirror, verifies),
@@ -488,9 +493,10 @@ const restartWithListings = async (
 			readChecksums: async () => Promise.resolve([]),
 		},
 	});
+	follower.observeConnections(1, bricks.length);
 	follower.follow({path: mirror.tree}, FILESYSTEM);
 	await until('the first scan', follower.catchUp());
-	return {mirror, follower};
+	return {mirror, follower, bricks, listed};
 };
 
 test('after a restart, reads only the paths at which any brick differs, and finds the others by inode', async t => {
@@ -517,3 +523,67 @@ test('scans the mount if a brick cannot be listed', async t => {
 	const {mirror} = await restartWithListings(t, async source => fs.promises.rm(source.at('d0/0')));
 	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 });
+
+/** Makes a stand-in for a brick equal to the source. */
+const updateBrick = async (brick: ScratchMirror, source: ScratchMirror): Promise<void> => {
+	const root = fs.openSync(source.tree, 'r');
+	await brick.scan({root}).finally(() => fs.closeSync(root));
+};
+
+const restartWithEqualBricks = async (t: ExecutionContext) =>
+	restartWithListings(t, async (source, bricks) => {
+		for (const brick of bricks) await updateBrick(brick, source);
+	});
+
+test('after a heal, only the paths that have changed since the listing of all bricks are outdated', async t => {
+	const {mirror, follower, listed} = await restartWithEqualBricks(t);
+	mirror.write('d0/0', 'on one brick');
+	follower.queueRemoteChanges([{path: Buffer.from('d0/0')}]);
+	await until('the change', follower.catchUp());
+	for (const content of ['first heal', 'second heal']) {
+		mirror.write('d0/0', content);
+		follower.noteHeal();
+		t.deepEqual(follower.listOutdatedPaths(), ['d0/0']);
+		await until('the heal', follower.catchUp());
+		t.is(mirror.read('d0/0'), content);
+	}
+	t.is(listed.count, 1);
+});
+
+test('lists the bricks when a server returns, and has not caught up with its heal before their differences', async t => {
+	const {mirror, follower, bricks, listed} = await restartWithEqualBricks(t);
+	let finishListing = (): void => undefined;
+	listed.delay = new Promise(resolve => (finishListing = resolve));
+	for (const path of ['d1/1', 'new/sub/f']) mirror.write(path, 'healed');
+	await updateBrick(bricks[1], mirror);
+	for (const servers of [0, 2, 2]) follower.observeConnections(1, servers);
+	await until('the listing', () => listed.count === 2);
+	follower.noteHeal();
+	const isCurrent = follower.catchUp();
+	t.false(isCurrent());
+	t.is(follower.listOutdatedPaths(), undefined);
+	finishListing();
+	await until('the heal', isCurrent);
+	t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+	t.is(listed.count, 2);
+});
+
+for (const [what, cause] of Object.entries<(follower: MirrorFollower) => void>({
+	'a server has left since the listing': follower => follower.observeConnections(1, 0),
+	'the mount was replaced since the listing': follower => follower.observeConnections(2, 2),
+	'the listing has omitted a brick': follower => {
+		for (let i = 0; i < 2; i++) follower.observeConnections(1, 3);
+	},
+	'many paths have changed': follower =>
+		follower.queueRemoteChanges(Array.from({length: 200}, (_, i) => ({path: Buffer.from(`gone-${i}`)}))),
+}))
+	test(`runs a full scan after a heal if ${what}`, async t => {
+		const {mirror, follower, bricks, listed} = await restartWithEqualBricks(t);
+		cause(follower);
+		if (what.includes('omitted')) await until('the listing', () => listed.count === 2);
+		follower.noteHeal();
+		t.is(follower.listOutdatedPaths(), undefined);
+		await until('the scan', follower.catchUp());
+		t.is(listed.count, what.includes('omitted') ? 3 : 2);
+		t.deepEqual(mirror.describeMirror(), bricks[0].describeMirror());
+	});

@@ -86,13 +86,13 @@ test('checks the mirror between decisions of the control loop, and only while th
 	};
 	const mirror = new Mirror(options, overlay, () => node);
 	t.teardown(async () => mirror.stop());
-	mirror.tick(true, 3);
+	mirror.tick(true, 3, false);
 	await clock.advance(25_000);
 	t.is(checks, 3);
-	mirror.tick(false, 3);
+	mirror.tick(false, 3, false);
 	await clock.advance(60_000);
 	t.is(checks, 3);
-	mirror.tick(true, 3);
+	mirror.tick(true, 3, false);
 	await clock.advance(0);
 	t.is(checks, 4);
 });

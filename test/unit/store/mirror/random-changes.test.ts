@@ -94,6 +94,8 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
 		for (let round = 0; round < ROUNDS; round++) {
 			for (let burst = random.below(4); burst >= 0; burst--) {
 				for (let n = random.below(30); n >= 0; n--) change();
+				// A waiting reader makes the follower read files concurrently.
+				if (seed % 4 < 2) follower.catchUp();
 				// Let changes arrive while the follower is working.
 				await delay(random.below(30));
 			}

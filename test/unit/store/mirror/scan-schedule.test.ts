@@ -52,8 +52,10 @@ test('delays the next full scan after a long one, but not reported changes', t =
 test('yields to a remote burst for seconds, unless a reader waits', t => {
 	const schedule = new ScanSchedule(clock, 10_000);
 	schedule.startCooldown(clock.now() - 1000);
-	t.is(schedule.getApplyTimeMs(1, 'awaited'), schedule.cooldownUntilMs);
+	t.true(schedule.getApplyTimeMs(1, 'awaited') <= clock.now());
 	t.true(schedule.getApplyTimeMs(1, 'remote') > schedule.cooldownUntilMs + 2000);
+	schedule.recordFailure();
+	t.true(schedule.getApplyTimeMs(1, 'awaited') > clock.now(), 'a failure is not retried at once');
 });
 
 test('combines the versions of a file that another node keeps rewriting', t => {

@@ -49,13 +49,15 @@ test('rereads a file that it first saw empty under its temporary name', async t 
 	const [temporary, final] = [listing.readSync()!.name, listing.readSync()!.name];
 	listing.closeSync();
 	mirror.write(final, 'old');
-	let files = 0;
-	watchStagedFiles(mirror, () => {
-		if (++files !== 2) return;
+	const ino = mirror.inoAt(temporary);
+	// Runs before each lookup. The file is renamed once the scan has mirrored it.
+	const canContinue = (): boolean => {
+		if (mirror.index.get(ino).length === 0 || !fs.existsSync(mirror.at(temporary))) return true;
 		mirror.write(temporary, 'new');
 		fs.renameSync(mirror.at(temporary), mirror.at(final));
-	});
-	await mirror.scan();
+		return true;
+	};
+	await mirror.scan({canContinue});
 	t.deepEqual([mirror.read(temporary), mirror.read(final)], ['', 'new']);
 });
 
@@ -162,6 +164,26 @@ test('leaves a new directory complete or absent, and a renamed file under some n
 		);
 		t.deepEqual(fs.readdirSync(mirror.directory), ['tree']);
 	}
+});
+
+test('reads small files concurrently only if it is urgent, and never while another scan runs', async t => {
+	const countConcurrent = async (isUrgent: boolean, bytes: number): Promise<number> => {
+		const mirror = new ScratchMirror(t);
+		await mirror.scan();
+		for (const path of ['a', 'b', 'c', 'd/a', 'd/b', 'e/a']) mirror.write(path, Buffer.alloc(bytes));
+		let [running, most] = [0, 0];
+		const withStagedEntry = mirror.store.withStagedEntry.bind(mirror.store);
+		mirror.store.withStagedEntry = async (kind, use) => {
+			if (kind === 'file') most = Math.max(most, ++running);
+			return withStagedEntry(kind, use).finally(() => (running -= Number(kind === 'file')));
+		};
+		await mirror.scan({isUrgent: () => isUrgent, between: async () => Promise.resolve(void t.is(running, 0))});
+		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
+		return most;
+	};
+	t.true((await countConcurrent(true, 1)) > 1);
+	t.is(await countConcurrent(false, 1), 1);
+	t.is(await countConcurrent(true, 1 << 20), 1);
 });
 
 test('counts a renamed file once towards the limit', async t => {
