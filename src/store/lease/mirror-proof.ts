@@ -1,6 +1,6 @@
 /** Proves in which scopes no other node writes, and in which the mirror has every change. */
 import {isDeepStrictEqual} from 'node:util';
-import {type BytePath} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {type Clock, pollUntil} from '../../system/util/wait.ts';
 import {
 	computeTreeVersion,
@@ -108,7 +108,7 @@ export class MirrorProof {
 			)
 				listing = this.#listing = await this.#list(directory, {state, syncEpoch, listedMs});
 		}
-		this.#publish(listing);
+		let unapplied = this.#publish(listing);
 		const {scopes, unread, layout} = listing;
 		const hasUnannounced = (some: readonly Scope[]): boolean => some.some(scope => !scopes.includes(scope));
 		if (listing.version === 0n || scopes.includes(WHOLE_TREE) || !hasUnannounced(wanted)) return true;
@@ -118,10 +118,9 @@ export class MirrorProof {
 			if ((await directory.readState())?.scanStamp !== listing.state.scanStamp) return true;
 			listing.unread = scopes;
 			if (this.#moves?.layout !== layout) this.#moves = {layout, areApplied: mirror.catchUp('readable')};
-			this.#publish(listing);
+			unapplied = this.#publish(listing);
 		}
 		// The mirror may combine the changes that no client waits for.
-		const unapplied = mirror.listOutdatedPaths()?.flatMap(listScopesOfPath) ?? [WHOLE_TREE];
 		if (hasUnannounced(unapplied)) mirror.catchUp();
 		return true;
 	}
@@ -177,11 +176,15 @@ export class MirrorProof {
 		};
 	}
 
-	#publish({version, layout, foreign, scopes, unread}: AnnouncementListing): void {
+	/** @returns The scopes in which the mirror may lack a change that has been queued. */
+	#publish({version, layout, foreign, scopes, unread}: AnnouncementListing): readonly Scope[] {
 		const {table, mirror} = this.#options;
 		const isKnown = !unread.includes(WHOLE_TREE) && this.#moves!.areApplied();
 		if (isKnown) this.#moves = {layout, areApplied: () => true};
-		const unapplied = isKnown ? mirror.listOutdatedPaths()?.flatMap(listScopesOfPath) : undefined;
+		const paths = isKnown ? mirror.listOutdatedPaths() : undefined;
+		// The queue can hold thousands of paths, but only their first components determine the scopes.
+		const tops = new Set(paths?.map(path => assumeBytePath(path.replace(/\/.*/s, '/*'))));
+		const unapplied = paths === undefined ? [WHOLE_TREE] : [...tops].flatMap(listScopesOfPath);
 		table.setCoverage({
 			version,
 			layout,
@@ -189,7 +192,8 @@ export class MirrorProof {
 			foreign: foreign.map(name =>
 				scopes.includes(WHOLE_TREE) ? WHOLE_TREE : getEffectiveScope(name, layout),
 			),
-			outdated: [...scopes, ...unread, ...(unapplied ?? [WHOLE_TREE])],
+			outdated: [...scopes, ...unread, ...unapplied],
 		});
+		return unapplied;
 	}
 }

@@ -727,7 +727,6 @@ export class MirrorFollower {
 			return {isFound, failed: scan.unreadable};
 		};
 		const {isFound, failed} = await this.#scan(mount, apply, {isTooLarge});
-		debug('applied %d changes in %d ms', changes.length, Math.round(this.#clock.now() - startMs));
 		this.#retries.update(retried, failed, this.#clock.now() - startMs);
 		return isFound;
 	}

@@ -169,6 +169,8 @@ export class Scan {
 	readonly #entered = new Set<bigint>();
 	/** The number of names so far in the outermost new directory; undefined outside of one. */
 	#newNames: number | undefined;
+	/** The paths given to `scanPaths`, with their attributes if they were mirrored as part of a new directory. */
+	#requested = new Map<BytePath, Buffer | undefined>();
 	#allowedBytes: number;
 
 	constructor(options: ScanOptions) {
@@ -224,7 +226,9 @@ export class Scan {
 		paths: readonly BytePath[],
 		deep: ReadonlySet<BytePath> = new Set(),
 	): Promise<Map<BytePath, Buffer>> {
+		this.#requested = new Map(paths.map(path => [path, undefined]));
 		const found = await this.#scanPaths(paths, deep);
+		this.#requested.clear();
 		await this.#applyRemovals();
 		return found;
 	}
@@ -240,8 +244,9 @@ export class Scan {
 				const names = indexes.map(i => getBaseName(paths[i]!));
 				await this.#forEachName(directory, names, async (name, deferred) => {
 					const path = joinPath(parent, name);
-					const onMirrored = this.#options.onCompare?.(path);
-					const statx = path === '' ? own : await this.#compareEntry(directory, name, deep.has(path), deferred);
+					const known = path === '' ? own : this.#requested.get(path);
+					const onMirrored = known === undefined ? this.#options.onCompare?.(path) : undefined;
+					const statx = known ?? (await this.#compareEntry(directory, name, deep.has(path), deferred));
 					if (typeof statx !== 'object') return;
 					found.set(path, statx);
 					onMirrored?.(getIno(statx));
@@ -470,7 +475,9 @@ export class Scan {
 			}
 			const result = isErrno(statx) ? statx : await this.#syncEntry(directory, name, {statx, fd}, isDeep);
 			if (!isErrno(result)) {
-				this.#options.known.add(result, joinPath(directory.path, name));
+				const path = joinPath(directory.path, name);
+				this.#options.known.add(result, path);
+				if (this.#newNames !== undefined && this.#requested.has(path)) this.#requested.set(path, result);
 				this.#noteLinks(result);
 				return result;
 			}

@@ -75,6 +75,21 @@ test('reads such a file when the rename that hid it is applied later', async t =
 	t.is(mirror.read('e/f'), 'one');
 });
 
+test('reads each reported file of a new directory once', async t => {
+	const mirror = new ScratchMirror(t);
+	await mirror.scan();
+	const paths = ['new/sub/a', 'new/b'].map(assumeBytePath);
+	for (const path of paths) mirror.write(path, 'content');
+	const changes = paths.map(path => ({path, file: mirror.inoAt(path), directory: 0n, isRenamed: false, seen: undefined}));
+	const [suspects, differing] = [new Set<bigint>(), new Array<string>()];
+	await mirror.scan({suspects, onDifference: path => differing.push(path)}, async scan =>
+		applyChanges(scan, mirror.index, suspects, changes),
+	);
+	t.deepEqual(differing.filter(path => paths.includes(assumeBytePath(path))).toSorted(), paths.toSorted());
+	t.is(suspects.size, 0);
+	t.deepEqual(mirror.describeMirror('new'), mirror.describeSource('new'));
+});
+
 test('updates every link of a file after a link, a write and an unlink', async t => {
 	const {mirror, noteName, apply} = await setUp(t);
 	const ino = mirror.inoAt('d/f');
