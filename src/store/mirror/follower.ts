@@ -33,8 +33,6 @@ const debug = createDebug('hekafs:mirror');
 
 /** How often reported changes are applied while the bricks are being listed. */
 const LISTING_POLL_MS = 100;
-/** Longer than a change of the server set takes. */
-const RESUME_WITHIN_MS = 30_000;
 /** How long an export waits for the changes that are queued when it is requested. */
 const DRAIN_BEFORE_EXPORT = {intervalMs: 20, timeoutMs: 10_000};
 
@@ -73,13 +71,6 @@ interface FollowedMount {
 	cancelTimer: () => void;
 	hasTriedSeed: boolean;
 }
-
-/**
- * Whether the next mount can be followed without a full scan. In a large cluster scans are rare, so an old one may not
- * be overdue yet. All times are in ms since the epoch.
- */
-export const canSkipRescan = (checkedMs: number, scanDueMs: number, nowMs: number): boolean =>
-	nowMs <= Math.max(checkedMs + RESUME_WITHIN_MS, scanDueMs);
 
 /** Returns a change that compares a path again. Like a renamed directory, an unreadable one may lack any change below it. */
 const toRescan = (path: BytePath): ChangedFile => ({
@@ -291,13 +282,8 @@ export class MirrorFollower {
 	 * the whole tree during a change of the server set.
 	 */
 	follow(root: MountedRoot, filesystem: string): void {
-		const metadata = this.getMetadata(filesystem);
-		const scanDueMs = Date.now() + this.#schedule.nextScanMs - this.#clock.now();
-		this.#progress.switchMount(
-			metadata !== undefined && canSkipRescan(metadata.checkedMs, scanDueMs, Date.now()),
-		);
+		this.#progress.switchMount(this.getMetadata(filesystem) !== undefined);
 		if (this.#progress.isBehind) this.#schedule.scanNow();
-		else this.#schedule.postponeScan();
 		this.#endMount();
 		const mount: FollowedMount = {
 			root: {path: root.path, connection: root.connection},

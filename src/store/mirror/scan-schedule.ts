@@ -130,11 +130,6 @@ export class ScanSchedule {
 		this.#burst = undefined;
 	}
 
-	/** Postpones the next full scan to at least the minimum interval from now. */
-	postponeScan(): void {
-		this.#nextScanMs = Math.max(this.#nextScanMs, this.#clock.now() + this.#scanEveryMs);
-	}
-
 	/** Makes a full scan due now. */
 	scanNow(): void {
 		this.#nextScanMs = 0;

@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {listMirror} from '../../../../src/repair/scrub/list-tree.ts';
-import {type MirrorFollower, type MirrorFollowerOptions, canSkipRescan} from '../../../../src/store/mirror/follower.ts';
+import {type MirrorFollower, type MirrorFollowerOptions} from '../../../../src/store/mirror/follower.ts';
 import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {setxattr} from '../../../../src/system/posix/xattr.ts';
@@ -97,12 +97,6 @@ test('resumes on the next generation without a full scan', async t => {
 	await waitUntilComplete();
 	t.is(mirror.read('d/f'), 'second');
 	t.is(metadata().checkedMs, checkedMs);
-});
-
-test('rescans a new generation after 30 s without a scan, unless scans are rarer than that', t => {
-	t.true(canSkipRescan(5000, 15_000, 35_000));
-	t.false(canSkipRescan(5000, 15_000, 35_001));
-	t.true(canSkipRescan(5000, 600_000, 600_000));
 });
 
 test('replaces the mirror of another filesystem entirely', async t => {
