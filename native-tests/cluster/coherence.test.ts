@@ -386,7 +386,7 @@ soakTest(
 	NEEDS,
 	'rescan shows a change through a manual mount at once, and opens no unchanged directory',
 	async t => {
-		// A smaller tree is scanned through the mount (LISTED_MIN_ENTRIES in src/store/mirror/follower.ts).
+		// A smaller tree is scanned through the mount (LISTED_MIN_ENTRIES in src/store/mirror/listings.ts).
 		const directories = 200;
 		const {hosts, agents} = await setUp(t, 'manual', `printf old >f; mkdir $(seq ${directories})`);
 		const [h1, h2, h4] = hosts;

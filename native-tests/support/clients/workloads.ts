@@ -141,7 +141,12 @@ export const withStatusWriters = async <T>(store: Store, action: () => Promise<T
  * Runs `grep -r` on a directory, by default that of `createTree`.
  * @param seconds The command is repeated or interrupted to take this long. With 0, it runs exactly once.
  */
-export const readTree = async (store: Store, files: number, seconds = 0, path = 'tree'): Promise<Measurement> =>
+export const readTree = async (
+	store: Store,
+	files: number,
+	seconds = 0,
+	path = 'tree',
+): Promise<Measurement> =>
 	measure(store, async () => {
 		const [ms, operations, slowestPassMs] = await runClient(store, ['grep', path, files, seconds]);
 		return {operations: operations!, ms: ms! / operations!, slowestPassMs: slowestPassMs!};

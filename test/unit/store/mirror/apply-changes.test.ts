@@ -80,7 +80,13 @@ test('reads each reported file of a new directory once', async t => {
 	await mirror.scan();
 	const paths = ['new/sub/a', 'new/b'].map(assumeBytePath);
 	for (const path of paths) mirror.write(path, 'content');
-	const changes = paths.map(path => ({path, file: mirror.inoAt(path), directory: 0n, isRenamed: false, seen: undefined}));
+	const changes = paths.map(path => ({
+		path,
+		file: mirror.inoAt(path),
+		directory: 0n,
+		isRenamed: false,
+		seen: undefined,
+	}));
 	const [suspects, differing] = [new Set<bigint>(), new Array<string>()];
 	await mirror.scan({suspects, onDifference: path => differing.push(path)}, async scan =>
 		applyChanges(scan, mirror.index, suspects, changes),

@@ -177,7 +177,10 @@ test('reads small files concurrently only if it is urgent, and never while anoth
 			if (kind === 'file') most = Math.max(most, ++running);
 			return withStagedEntry(kind, use).finally(() => (running -= Number(kind === 'file')));
 		};
-		await mirror.scan({isUrgent: () => isUrgent, between: async () => Promise.resolve(void t.is(running, 0))});
+		await mirror.scan({
+			isUrgent: () => isUrgent,
+			between: async () => Promise.resolve(void t.is(running, 0)),
+		});
 		t.deepEqual(mirror.describeMirror(), mirror.describeSource());
 		return most;
 	};
