@@ -52,6 +52,12 @@ export interface ChangedFile {
 
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isRead' | 'directory' | 'seen'>>;
 
+/** A change on another node: to the inode `file` if that is given, and otherwise to the name `path`. */
+export interface RemoteChange extends NameReport {
+	readonly path: Uint8Array | null;
+	readonly file?: bigint;
+}
+
 /** A change with `seen` set, serialized for the next hekafsd. `file` is in decimal. */
 export type SeenRecord = readonly [
 	path: BytePath | null,
@@ -102,8 +108,8 @@ export class DirtyQueue {
 	}
 
 	/**
-	 * Reports that a client has read other content than the mirror has. If the attributes are the same, the client has
-	 * read a damaged replica, which must not replace the mirror's content and checksum. Never blocks.
+	 * Reports that a client has read another state of a file than the mirror has. The file is not copied if its attributes
+	 * are the same by then: either the mirror has caught up, or the client has read a damaged replica. Never blocks.
 	 */
 	noteRead(file: bigint, path: Uint8Array): void {
 		this.#note(file, path, {seen: 'present', isRead: true});
