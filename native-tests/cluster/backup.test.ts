@@ -1,6 +1,6 @@
 /** A backup shows the tree at one moment, while other nodes keep changing it (ADR-0033). */
 import {type ExecutionContext} from 'ava';
-import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
@@ -60,17 +60,39 @@ const readArchived = async (host: Host, file: string, name: string): Promise<num
 
 soakTest(
 	NEEDS,
-	'writers that never pause are archived as of one moment, with or without the mirror',
+	'writers that never pause are archived as of one moment, even from a damaged mirror',
 	async t => {
 		const cluster = await threeServers(t);
 		const hosts = [cluster.host(2), cluster.host(1)] as const;
 		await hosts[0].writeFile(`${ROOT}/quiet`, 'right\n');
 		t.is(await backUpUnderWriters(t, hosts, '/srv/busy.tar'), 'mirror');
 		await hosts[0].shell(`echo wrong 1<>${MIRROR}/quiet`);
-		t.is(await backUpUnderWriters(t, hosts, '/srv/busy-mount.tar'), 'filesystem');
+		t.is(await backUpUnderWriters(t, hosts, '/srv/damaged.tar'), 'mirror');
+		t.is(await hosts[0].run(['tar', '-xOf', '/srv/damaged.tar', './quiet']), 'right\n');
 		await hosts[0].run(['rm', `${ROOT}/quiet`]);
 	},
 );
+
+soakTest(NEEDS, 'a backup reads the mirror during a heal, on a server that has missed changes', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h1.shell(`echo 1 >${ROOT}/missed`);
+	await stopHekafsd(cluster.daemon(h3));
+	await waitForSentinel(h1, 'degraded', true);
+	await h1.shell(`echo 2 >${ROOT}/missed`);
+	const healers = [h1, h2].flatMap(host => host.processes('--process-name glustershd'));
+	for (const {outsidePid} of healers) process.kill(outsidePid, 'SIGSTOP');
+	try {
+		await cluster.start(h3);
+		await waitForSentinel(h3, 'writable', true);
+		t.is(await backUpUnderWriters(t, [h3, h1], '/srv/healing.tar'), 'mirror');
+		t.is(await readArchived(h3, '/srv/healing.tar', 'missed'), 2);
+		t.like(await fetchStatus(h3), {health: 'degraded'}, 'the heal is still pending');
+	} finally {
+		for (const {outsidePid} of healers) process.kill(outsidePid, 'SIGCONT');
+	}
+	await cluster.waitUntilHealed();
+});
 
 soakTest(
 	NEEDS,

@@ -274,8 +274,9 @@ soakTest(
 			({succeeded}) => succeeded === 1,
 		);
 		t.deepEqual(fixture.runs().slice(1), ['haproxy/below.cfg haproxy/old.cfg']);
-		// A direct change to the backing filesystem while hekafsd runs is in no journal.
+		// A direct change to the backing filesystem while hekafsd runs is in no journal, so the next scan finds it.
 		writeFileSync(path.join(daemon.backing, 'haproxy/behind.cfg'), '1\n');
+		await fixture.waitForMarker();
 		await fixture.waitForStatus('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
 		t.is(fixture.runs().at(-1), 'haproxy/behind.cfg');
 		await waitFor(

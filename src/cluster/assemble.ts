@@ -23,7 +23,7 @@ import {withReachHandler} from './api/reach.ts';
 export interface ClusterDependencies extends Omit<RepairDependencies, 'settings' | 'client'> {
 	readonly settings: Omit<
 		PluginsOptions,
-		'node' | 'barriers' | 'peers' | 'root' | 'overlay' | 'changed' | 'log'
+		'node' | 'barriers' | 'proveMirror' | 'peers' | 'root' | 'overlay' | 'changed' | 'log'
 	> & {
 		readonly peerPort: number;
 	};
@@ -79,6 +79,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		...settings,
 		node,
 		barriers: store.barriers,
+		proveMirror: store.proveMirror,
 		peers: {
 			list: () => discovery.members().filter(({joined}) => joined !== false),
 			ask: async (peer, hook, claim) =>
@@ -114,6 +115,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		trust,
 		machine,
 		snapshots,
+		readCoverage: store.readCoverage,
 		quiescer: store.quiescer,
 		deployments: createHookReporter(node.self, () => discovery.members(), dependencies.client, plugins),
 		report,

@@ -8,6 +8,7 @@ import {type CommitHookResults, CommitResults} from '../overlay/plugins/commit-r
 import {decodePath} from '../overlay/plugins/hook-schedule.ts';
 import {NO_TURN, type TurnPeers, type TurnState} from '../overlay/plugins/hook-turn.ts';
 import {prepareValidatorUser} from '../overlay/plugins/validator-user.ts';
+import {DirectoryReader, type ProvedMirror, ProvedTree} from '../store/mirror/tree-reader.ts';
 import {BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
 import {ResolvedPath} from '../system/backing/beneath.ts';
 import {describeError} from '../system/errors.ts';
@@ -50,10 +51,8 @@ import {
 
 /** Interval of the hook loop while a scan or a hook is about to be due. */
 const HOOK_TICK_MS = 100;
-/** The interval at other times. No event reports that the mirror has failed. */
+/** The interval at other times. */
 const HOOK_IDLE_MS = 1000;
-/** Interval of the periodic scan. It runs only while no mirror reports the changes that are in no journal. */
-const TREE_SCAN_MS = 2000;
 
 /** Returns a function that calls `action` after `delayMs`, once for all calls in that time. */
 const mergeCalls = (clock: Clock, delayMs: number, action: () => void): (() => void) => {
@@ -76,6 +75,8 @@ interface DaemonHooksOptions {
 	readonly mountpoint: string;
 	readonly node: ControllerState;
 	readonly barriers: Pick<BarrierWatcher, 'isBarred'>;
+	/** See `Store.proveMirror`. */
+	readonly proveMirror: () => Promise<ProvedMirror | undefined>;
 	readonly peers: Pick<TurnPeers, 'list' | 'ask'>;
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
@@ -133,7 +134,6 @@ class DaemonHooks {
 	#matches: (path: string) => boolean = () => false;
 	/** Whether a journal record has arrived that may affect a hook. */
 	#needsScan = false;
-	#nextScanMs = 0;
 	/** `GateReader.healEpoch` at the last scan. Before a heal, a scan may have missed files. */
 	#healEpoch: number | undefined;
 	#problem: string | undefined;
@@ -193,7 +193,7 @@ class DaemonHooks {
 	/** Schedules a scan if a record, from any node, may affect a hook. */
 	onRecords(records: readonly JournalRecord[]): void {
 		for (const {operation, inodes} of records)
-			if (operation === 'write' && this.#reader.invalidate(inodes?.[0] ?? '')) this.#requestScan();
+			if (operation === 'write' && this.#reader.hasRead(inodes?.[0] ?? '')) this.#requestScan();
 		if (this.all.length > 0 && this.commits.addRecords(records)) this.#requestScan();
 		if (this.all.length === 0 || this.#needsScan) return;
 		const isAffected = records.some(
@@ -303,18 +303,15 @@ class DaemonHooks {
 	}
 
 	#isScanDue(nowMs: number): boolean {
-		const {gate, overlay} = this.#options.node.ports;
-		if (this.#needsScan || gate.healEpoch !== this.#healEpoch || this.#hooks.isDue(nowMs)) return true;
-		const {mirror, problem} = overlay.mirrorState();
-		return nowMs >= this.#nextScanMs && (mirror === undefined || problem !== undefined);
+		const {healEpoch} = this.#options.node.ports.gate;
+		return this.#needsScan || healEpoch !== this.#healEpoch || this.#hooks.isDue(nowMs);
 	}
 
 	async #tick(): Promise<void> {
-		const {node, log, mountpoint, barriers} = this.#options;
+		const {node, log, mountpoint, barriers, proveMirror} = this.#options;
 		const mount = node.current;
 		const backing = mount?.backingFor('plugins');
-		const nowMs = node.ports.now();
-		const isDue = this.#isScanDue(nowMs);
+		const isDue = this.#isScanDue(node.ports.now());
 		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
@@ -322,9 +319,10 @@ class DaemonHooks {
 		this.#healEpoch = node.ports.gate.healEpoch;
 		const {revision, queries} = this.commits;
 		try {
+			const tree = new ProvedTree(new DirectoryReader(backing), await proveMirror());
 			const {stamps, files, linked, overflow} = await scanTree(
 				this.#hooks.patterns,
-				this.#reader.bind(backing, mountpoint),
+				this.#reader.bind(tree, mountpoint),
 			);
 			// A pattern that begins with a wildcard can reach any top-level directory.
 			const reached = [
@@ -354,9 +352,6 @@ class DaemonHooks {
 			this.#setProblem(problem);
 			this.#needsScan = true;
 		}
-		const endMs = node.ports.now();
-		this.#nextScanMs =
-			endMs + Math.max(TREE_SCAN_MS, limitDutyCycle(1 / 50, times.fallbackMs)(endMs - nowMs));
 	}
 }
 

@@ -1,11 +1,13 @@
 /** Assembles the journal, the history, the mirror, the leases, the snapshots and the transactions. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
+import {HekafsError} from '../system/errors.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
 import {InodeFinder} from './history/find-inode.ts';
 import {type WritingHandles} from './history/open-files.ts';
 import {type JournalOverlay} from './journal/ports.ts';
+import {compileCoverage, type MirrorCoverage} from './lease/coverage.ts';
 import {Leases, type LeasesOptions} from './lease/leases.ts';
 import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quiesce.ts';
 import {Snapshots} from './lease/snapshots.ts';
@@ -20,6 +22,7 @@ import {Journal, type JournalOptions} from './journal/journal.ts';
 import {JournalCounter} from './journal/journal-counter.ts';
 import {hasServer, formatLineageId} from '../membership/server-set.ts';
 import {type SeedDownload} from './mirror/seed.ts';
+import {type ProvedMirror} from './mirror/tree-reader.ts';
 import {BarrierWatcher} from './transaction/barrier-watcher.ts';
 import {Transactions, type TransactionsOptions} from './transaction/transactions.ts';
 
@@ -97,14 +100,12 @@ export class Store {
 			onRecords: (from, records, areNew) => {
 				const remote = from === node.self ? records.filter(({transaction}) => transaction) : records;
 				if (remote.length > 0) this.mirror?.applyRemoteRecords(remote, areNew);
-				this.snapshots.noteRecords(records);
 				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) this.#overlay?.forgetRecentFiles();
 				onRecords(from, records, areNew);
 			},
 			onMissing: sinceMs => {
 				this.mirror?.requestFullScan();
-				this.snapshots.noteRecords(undefined);
 				onMissing(sinceMs);
 			},
 		});
@@ -133,17 +134,14 @@ export class Store {
 		this.snapshots = new Snapshots({
 			clock: node.ports,
 			holdAll: async () => this.quiescer.holdAll(),
-			mount: () => node.current,
+			getBacking: () => node.current?.path,
 			mirror: () => this.mirror,
 			mirrorDirectory: getMirrorDirectory(settings.state),
 			readVersion: async () => {
 				if (this.leases !== undefined || this.#overlay === undefined) return this.leases?.readVersion();
 				if (await this.barriers.isBarred()) return undefined;
 				// A local directory has no other writers and no announcements, so this node's count of changes is its version.
-				return {
-					id: BigInt(new DirtyQueue(this.#overlay.changed).head + this.#overlay.records.counter),
-					basis: String(this.journal.figures.dropped),
-				};
+				return {id: BigInt(new DirtyQueue(this.#overlay.changed).head + this.#overlay.records.counter)};
 			},
 		});
 	}
@@ -192,14 +190,35 @@ export class Store {
 		if (isFailing) this.#overlay?.leases.excludeMirror();
 	}
 
+	/** See `Leases.readCoverage`. Resolves with undefined if there is no usable mirror, or no proof is possible. */
+	readonly readCoverage = async (): Promise<MirrorCoverage | undefined> => {
+		if (this.leases === undefined || this.mirror?.obstacle !== undefined) return undefined;
+		try {
+			return {
+				directory: getMirrorDirectory(this.#options.settings.state),
+				...(await this.leases.readCoverage()),
+			};
+		} catch (error) {
+			// If the mount is lost, the caller's reads fail too.
+			if (error instanceof HekafsError) return undefined;
+			throw error;
+		}
+	};
+
+	/** Like `readCoverage`, in the form that a `ProvedTree` takes. */
+	readonly proveMirror = async (): Promise<ProvedMirror | undefined> => {
+		const coverage = await this.readCoverage();
+		return coverage && compileCoverage(coverage);
+	};
+
 	/** See `Leases.invalidate`. */
 	readonly invalidateLeases = async (): Promise<void> => this.leases?.invalidate();
 
 	/** Makes a repair, which bypasses the overlay, visible to the history and to all nodes. Never rejects. */
 	readonly publishRepair = async (): Promise<void> => {
+		// After a failure the invalidation is repeated in the background. The history must not rely on the mirror meanwhile.
+		await this.invalidateLeases().catch(() => this.mirror?.requestFullScan());
 		this.history.requestScan();
-		// After a failure the invalidation is repeated in the background.
-		await this.invalidateLeases().catch(() => undefined);
 	};
 
 	get #isServer(): boolean {
@@ -223,6 +242,7 @@ export class Store {
 			isAnnounced: () => this.leases?.isAnnounced === true,
 			isServer: () => this.#isServer,
 			barriers: this.barriers,
+			proveMirror: this.proveMirror,
 			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 			readFreeBytes,
 			isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),

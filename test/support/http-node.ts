@@ -255,11 +255,12 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		snapshots: new Snapshots({
 			mirror: () => undefined,
 			mirrorDirectory: join(directory, 'copy'),
-			readVersion: async () => Promise.resolve({id: 1n, basis: ''}),
-			mount: () => undefined,
+			readVersion: async () => Promise.resolve({id: 1n}),
+			getBacking: () => undefined,
 			holdAll: async () =>
 				Promise.resolve({[Symbol.dispose]: () => undefined, readJournals: async () => Promise.resolve(true)}),
 		}),
+		readCoverage: async () => Promise.resolve(undefined),
 		quiescer: {handle: refuse},
 		purger: {releaseCopies: async () => Promise.resolve({mirrorProblem: null, archives: []})},
 		locks: {

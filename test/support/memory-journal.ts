@@ -99,7 +99,6 @@ export class MemoryJournal implements JournalFiles {
 				name: Buffer.from(name),
 				ino: this.states_.get(`${start}${name}`)?.ino ?? '',
 				isDirectory,
-				stamp: '',
 				mode: 0,
 				size: 0,
 				changedMs: this.changedMs.get(`${start}${name}`) ?? 0,

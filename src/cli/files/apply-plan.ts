@@ -3,7 +3,13 @@ import {mkdirSync} from 'node:fs';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
 import {aclError, addDigests, mayBeSame} from '../../store/backup/restore.ts';
-import {METADATA_DIRECTORY, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
+import {
+	METADATA_DIRECTORY,
+	scanTree,
+	fullPath,
+	type ReadableTree,
+	type TreeScan,
+} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {type IsExcluded, NOTHING_EXCLUDED} from '../../store/transaction/exclusions.ts';
@@ -58,13 +64,13 @@ const NO_TIME = {sec: 0n, nsec: 0};
 
 /** Scans a path and its ancestors, without the contents of what apply leaves alone. Throws as `scanTree`. */
 export const scanTarget = async (
-	root: string,
+	tree: ReadableTree,
 	top: BytePath,
 	signal: AbortSignal,
 	isExcluded = NOTHING_EXCLUDED,
 ): Promise<TreeScan> => {
 	requireUnreserved(top);
-	const current = await scanTree(root, {
+	const current = await scanTree(tree, {
 		signal,
 		top,
 		includes: path =>
@@ -99,7 +105,7 @@ export const scanSource = async (
 			!isUnmanaged(joinPath(top, path)) && !isExcluded(getParentPath(joinPath(top, path)), true),
 	}).catch((error: unknown) => {
 		signal.throwIfAborted();
-		throw new HekafsError('HEKAFS_USAGE', describeCauses(error), {
+		throw new HekafsError('HEKAFS_USAGE', `${directory}: ${describeCauses(error)}`, {
 			remedy: 'Check that the directory exists and is readable.',
 		});
 	});
@@ -202,23 +208,27 @@ const assignAccess = (
 
 /**
  * Plans the changes, and copies the changed entries, so that later changes of the source have no effect.
- * @param current From `scanTarget`.
+ * @param current From `scanTarget` of `tree`, which by default is the mount point `root`.
  * @param into Receives the copies.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read or copied, a directory is in the way, or the changes
  *   need a further option.
  */
-export const planApply = (
+export const planApply = async (
 	{directory, top, entries, listed, rules = [], isExcluded = NOTHING_EXCLUDED}: LocalSource,
-	{root, current}: {readonly root: string; readonly current: TreeScan},
+	{
+		root,
+		current,
+		tree = root,
+	}: {readonly root: string; readonly current: TreeScan; readonly tree?: ReadableTree},
 	flags: CopyFlags,
 	into: UnpackDirectory,
 	signal: AbortSignal,
-): Proposal => {
+): Promise<Proposal> => {
 	if (flags.delete === true && top === '' && flags.preserveRoot !== false)
 		throw new HekafsError('HEKAFS_REFUSED', `--delete would apply to the whole filesystem, ${root}`, {
 			remedy: 'Nothing was changed. Check PATH. If it is correct, add --no-preserve-root.',
 		});
-	const own = addDigests(directory, entries, () => true, signal, false);
+	const own = await addDigests(directory, entries, () => true, signal, false);
 	const toRelative = (path: BytePath): BytePath =>
 		assumeBytePath(top === '' ? path : path.slice(top.length + 1));
 	const isImplied = (path: BytePath): boolean =>
@@ -230,8 +240,8 @@ export const planApply = (
 		assignAccess(new Map([...ancestors, ...moved]), current, flags, {top, rules}, isImplied),
 	);
 	if (flags.widen !== true) requireNoWiderModes(proposed, current);
-	const digested = addDigests(
-		root,
+	const digested = await addDigests(
+		tree,
 		current,
 		path => mayBeSame(proposed.get(path), current.get(path)),
 		signal,
@@ -270,7 +280,7 @@ export const planApply = (
 					? new ResolvedPath(root, pathToBytes(path))
 					: undefined;
 			mkdirSync(fullPath(into.tree, getParentPath(path)), {recursive: true});
-			copyEntry(
+			await copyEntry(
 				directory,
 				toRelative(path),
 				fullPath(into.tree, path),

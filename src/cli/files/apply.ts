@@ -40,6 +40,7 @@ import {
 } from './deploy.ts';
 import {formatProposal} from './diff.ts';
 import {resolvePathArgument} from './history.ts';
+import {proveTree} from './snapshot.ts';
 import {planUndo} from './undo-plan.ts';
 import {requireAccepted} from './validate-proposal.ts';
 
@@ -129,13 +130,14 @@ const apply = async (
 	const takesAccess = flags.perms === true || flags.owner === true;
 	using extracted = isDirectory ? undefined : await extractSource(source, signal, takesAccess);
 	const isExcluded = await compileExclusions(top, flags.exclude);
+	const tree = await proveTree(context, root);
 	const local = await scanSource(extracted?.tree ?? source, top, signal, isExcluded);
 	if (takesAccess && isDirectory) requireNoAcls(local);
 	if (flags.delete === true && local.entries.size === 1)
 		throw new HekafsError('HEKAFS_REFUSED', 'the source is empty, so --delete would remove everything', {
 			remedy: 'Nothing was changed. Check the source, or use rm -r.',
 		});
-	const current = await scanTarget(root, top, signal, isExcluded);
+	const current = await scanTarget(tree, top, signal, isExcluded);
 	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
 	const stamps = [...current].flatMap(([path, entry]) =>
 		isWithin(path, top) && !isExcluded(path, entry.kind === 'directory') ? [path, formatStamp(entry)] : [],
@@ -148,7 +150,7 @@ const apply = async (
 		throw await conflictError(context, [top], `it had the digest ${flags.ifMatch!}`);
 	using copies = new UnpackDirectory();
 	const proposal = {
-		...planApply({...local, listed: extracted?.listed}, {root, current}, flags, copies, signal),
+		...(await planApply({...local, listed: extracted?.listed}, {root, current, tree}, flags, copies, signal)),
 		exclude: flags.exclude,
 	};
 	const deployment = await review(context, report, proposal, 'apply', flags);

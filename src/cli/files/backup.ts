@@ -1,12 +1,13 @@
 /** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
 import {type Recipients} from '../../store/backup/archive.ts';
 import {type BackupTarget, checkTarget, createBackup, type WrittenBackup} from '../../store/backup/create.ts';
-import {readMirror, readMount} from '../../store/backup/read-tree.ts';
-import {TreeCopy} from '../../store/backup/tree-copy.ts';
+import {quotePath, readDirectory, readMirror, readTree} from '../../store/backup/read-tree.ts';
+import {DirectoryReader, ProvedTree} from '../../store/mirror/tree-reader.ts';
+import {bypassPool} from '../../system/posix/libc.ts';
 import {EXIT, type ExitCode, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {escapePath} from '../../store/journal/log.ts';
-import {type SnapshotCheck, type TreeSnapshot} from '../../store/lease/snapshots.ts';
+import {type TreeSnapshot} from '../../store/lease/snapshots.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {parsePath, parseSeconds} from '../../daemon/settings/config-values.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
@@ -23,8 +24,6 @@ import {realClock} from '../../system/util/wait.ts';
 
 /** Outlasts the announcement of a writer that has lost power. */
 const DEFAULT_WAIT_S = 120;
-/** A copy of the mount is updated at least this often, however short `--wait` is. */
-const UPDATES_MIN = 3;
 
 /** Formats a path for display. */
 export const formatBytePath = (path: BytePath): string => escapePath(pathToBytes(path));
@@ -75,40 +74,8 @@ const requireIdenticalReplicas = async (
 const inconsistentError = (problem: string): HekafsError =>
 	new HekafsError('HEKAFS_BUSY', `no consistent backup: ${problem}`, {
 		remedy:
-			'Check the nodes and the busiest writers with `hfs_config status`, and try again. --inexact accepts a backup in which files may be torn or missing.',
+			'Check the nodes and the busiest writers with `hfs_config status`, and try again here or on another node. --inexact accepts a backup in which files may be torn or missing.',
 	});
-
-/** Thrown when the mirror cannot supply an entry that the servers still have. */
-class MirrorUnusableError extends Error {}
-
-const formatFallback = (reason: string): string =>
-	`reading through the mount point, because this node's mirror cannot be used: ${reason}`;
-
-/** The moment that an archive shows, or why it shows none. */
-type CopyOutcome = Extract<SnapshotCheck, {kind: 'consistent' | 'failed'}>;
-
-/**
- * Copies the mount point, and then what has changed meanwhile, until such an update fits into one hold of the writers.
- * @throws As `TreeCopy.update`.
- */
-const copyMount = async (
-	copy: TreeCopy,
-	snapshot: OpenSnapshot,
-	root: string,
-	waitMs: number,
-): Promise<CopyOutcome> => {
-	await copy.update(root);
-	const untilMs = realClock.now() + waitMs;
-	for (let updates = 0; updates <= UPDATES_MIN || realClock.now() < untilMs; updates++) {
-		const check = await snapshot.check();
-		if (check.kind === 'failed' || (check.kind === 'consistent' && copy.unstable.size === 0)) return check;
-		if (check.kind === 'changed')
-			// Unlike the mount point, the private mount fails when it loses a server or is replaced.
-			await copy.update(check.directory, new Set(check.changes)).catch(async () => copy.update(root));
-		else await copy.update(root, check.kind === 'unknown' ? undefined : new Set());
-	}
-	return {kind: 'failed', problem: 'the mirror is unusable, and files change faster than they can be read'};
-};
 
 /**
  * Archives one snapshot.
@@ -120,46 +87,52 @@ const archiveSnapshot = async (
 	root: string,
 	options: BackupOptions,
 ): Promise<BackupResult> => {
-	const {source, mirrorDirectory, entries, fallbackReason} = snapshot;
-	const {allowsInexact, warn} = options;
-	let [consistent, asOf] = [true, snapshot.asOf];
+	const {source, directory = root, mirrorDirectory, entries, asOf} = snapshot;
+	const {allowsInexact, verify, warn} = options;
+	let consistent = true;
 	const onInconsistent = (problem: string): void => {
 		if (!allowsInexact) throw inconsistentError(problem);
 		if (consistent) warn(`the backup is not a consistent snapshot: ${problem}`);
 		consistent = false;
 	};
-	const apply = (check: SnapshotCheck): void => {
-		if (check.kind === 'failed') onInconsistent(check.problem);
-		else if (check.kind === 'consistent') ({asOf} = check);
-	};
-	const onMirrorProblem = (problem: string): void => {
-		if (!snapshot.isOffline) throw new MirrorUnusableError(problem);
+	const onOmitted = (problem: string): void => {
 		onInconsistent(problem);
 		warn(`omitted from the backup: ${problem}`);
 	};
+	const changed = new Set<BytePath>();
+	const isFrozen = source === 'mirror';
+	const onChanged = (path: BytePath): void => {
+		onInconsistent(
+			`${quotePath(path)} ${isFrozen ? "is damaged in this node's mirror" : 'has changed while it was read'}`,
+		);
+		changed.add(path);
+	};
+	const confirm = async (): Promise<void> => {
+		const check = await snapshot.check();
+		if (check.kind !== 'consistent') onInconsistent(check.problem);
+	};
 	if (snapshot.problem !== undefined) onInconsistent(snapshot.problem);
-	if (fallbackReason !== undefined) warn(formatFallback(fallbackReason));
+	const mirror =
+		mirrorDirectory === undefined ? undefined : {directory: mirrorDirectory, covers: () => isFrozen};
+	const tree = snapshot.isOffline
+		? readMirror(mirrorDirectory!, onOmitted)
+		: readTree(new ProvedTree(new DirectoryReader(directory, onChanged), mirror), {
+				onChanged,
+				isFrozen,
+				verifies: verify,
+			});
 	const display = createProgressDisplay(terminal);
 	const progress = limitProgress(display);
-	const onCopied = (count: number): void => {
-		signal.throwIfAborted();
-		progress('reading files', count, undefined);
-	};
-	using copy =
-		source === 'mirror' ? undefined : new TreeCopy(options.verify ? mirrorDirectory : undefined, onCopied);
 	try {
-		if (copy !== undefined) apply(await copyMount(copy, snapshot, root, options.waitMs));
 		const written = await createBackup({
 			...options,
-			tree: copy?.read() ?? readMirror(mirrorDirectory, onMirrorProblem),
-			confirm: async () => {
-				if (copy === undefined) apply(await snapshot.check());
-			},
+			tree,
+			confirm,
 			signal,
 			progress: done => progress('archiving files', done, entries),
 		});
-		if (copy !== undefined && copy.unstable.size > 0)
-			warn(`changed while being read, and possibly torn or missing: ${formatPathList([...copy.unstable])}`);
+		if (changed.size > 0)
+			warn(`changed while being read, and possibly torn or missing: ${formatPathList([...changed])}`);
 		return {...written, asOf, consistent, source};
 	} finally {
 		display.clear();
@@ -167,7 +140,7 @@ const archiveSnapshot = async (
 };
 
 /**
- * Creates a backup from this node's mirror, or through the mount point if the mirror is unusable.
+ * Creates a backup from this node's mirror.
  * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `allowsInexact` is false; HEKAFS_REFUSED for
  *   damaged content; the errors of `createBackup`.
  */
@@ -177,8 +150,9 @@ export const runBackup = async (context: CommandContext, options: BackupOptions)
 	checkTarget(options, report.mountpoint);
 	if (options.verify) await requireIdenticalReplicas(context, report, warn);
 	const untilMs = realClock.now() + waitMs;
-	for (let useMirror = true; ;) {
-		using snapshot = await openSnapshot(context, {waitMs: Math.ceil(waitMs), useMirror});
+	bypassPool();
+	for (let rescan = false; ; rescan = true) {
+		using snapshot = await openSnapshot(context, {waitMs: Math.ceil(waitMs), rescan});
 		try {
 			const result = await archiveSnapshot(context, snapshot, report.mountpoint, options);
 			if (snapshot.isOffline)
@@ -188,11 +162,8 @@ export const runBackup = async (context: CommandContext, options: BackupOptions)
 			if (result.leftOut.length > 0) warn(`skipped special files: ${formatPathList(result.leftOut)}`);
 			return result;
 		} catch (error) {
-			const isLast = snapshot.isOffline || realClock.now() >= untilMs;
-			if (error instanceof MirrorUnusableError) {
-				warn(formatFallback(error.message));
-				useMirror = false;
-			} else if (isLast || getErrorCode(error) !== 'HEKAFS_BUSY') throw error;
+			const isLast = snapshot.isOffline || snapshot.problem !== undefined || realClock.now() >= untilMs;
+			if (isLast || getErrorCode(error) !== 'HEKAFS_BUSY') throw error;
 		}
 	}
 };
@@ -229,7 +200,8 @@ const backUpPast = async (
 	];
 	const asOf = new Date(files.timeMs).toISOString();
 	if (!context.json()) terminal.out(formatInexact(inexact));
-	const tree = readMount(files.directory, undefined, () => undefined);
+	bypassPool();
+	const tree = readDirectory(files.directory, () => undefined);
 	const written =
 		inexact.length > 0 && !allowsInexact
 			? undefined
@@ -289,8 +261,8 @@ export const registerBackup: RegisterCommand = (program, context) => {
 			'after',
 			`
 All nodes delay their changes for a moment, at most 5 s at a time. The backup is
-then read from this node's mirror. If the mirror is unusable, the tree is first
-copied from the mount point to TMPDIR.
+then read from this node's mirror. If the mirror is unusable, use another node,
+or --inexact to read the mount point.
 
 The archive contains all secrets of the filesystem and has mode 0600. Encrypt it
 before it leaves the machine.

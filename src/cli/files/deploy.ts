@@ -175,7 +175,7 @@ export const deploy = async (
 	} = flags;
 	using saved = new UnpackDirectory();
 	const planRollback = rollbackOnFailure
-		? prepareRollback(report.mountpoint, proposal, saved, context.signal)
+		? await prepareRollback(report.mountpoint, proposal, saved, context.signal)
 		: undefined;
 	// A closed pipe or a lost SSH connection must not cancel the rollback.
 	using _hangups = ignoreEvent(process, 'SIGHUP');

@@ -1,9 +1,8 @@
 /** `hfs_config diff`: compares a past state or a version of a file with the present or with another version, using diff(1). */
 import {spawnSync} from 'node:child_process';
-import {mkdtempSync, readlinkSync, rmSync, writeFileSync} from 'node:fs';
+import {mkdtempSync, readFileSync, readlinkSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
-import {readChunks} from '../../store/backup/copy-entry.ts';
 import {type ScannedFile} from '../../store/backup/scan.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
@@ -17,6 +16,7 @@ import {fetchVersion, resolvePathArgument, lstatOrNull, shortenHash} from './his
 import {fetchPastFiles, formatInexact} from './past-files.ts';
 import {actionToJson, planPastRestore, formatAction, listParents} from './past-plan.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {type Colour, type Paint, createPainter} from '../terminal.ts';
@@ -95,10 +95,10 @@ const describeEntry = (entry: ScannedFile | undefined): string =>
 export const readEntryContent = (root: string, file: BytePath, entry: ScannedFile | undefined): Buffer => {
 	if (entry?.kind !== 'file' && entry?.kind !== 'symlink') return Buffer.alloc(0);
 	using resolved = new ResolvedPath(root, pathToBytes(file));
-	const parts: Buffer[] =
-		entry.kind === 'symlink' ? [readlinkSync(resolved.full, 'buffer'), Buffer.from('\n')] : [];
-	if (entry.kind === 'file') readChunks(resolved.full, chunk => parts.push(Buffer.from(chunk)));
-	return Buffer.concat(parts);
+	if (entry.kind === 'symlink')
+		return Buffer.concat([readlinkSync(resolved.full, 'buffer'), Buffer.from('\n')]);
+	// Cast: node:fs also accepts numeric flags.
+	return readFileSync(resolved.full, {flag: (O.RDONLY | O.NOFOLLOW | O.NONBLOCK) as never});
 };
 
 /** Formats a new text file as a diff. A process for each of hundreds of new files would take longer than their commit. */
@@ -158,7 +158,7 @@ const diffPast = async (context: CommandContext, given: string, at: string): Pro
 	const request = {at: await resolveAt(context, at), path: await resolvePathArgument(context, given)};
 	const {report} = await fetchStatus(context);
 	using files = await fetchPastFiles(context, request);
-	const {changes, past, current, inexact} = await planPastRestore(files, report, context.signal);
+	const {changes, past, current, inexact} = await planPastRestore(files, report, context);
 	const time = new Date(files.timeMs).toISOString();
 	const {out, outColours} = context.terminal;
 	const paint = createPainter(outColours && !context.json());

@@ -178,7 +178,7 @@ const edit = async (
 		});
 		using copies = new UnpackDirectory();
 		const proposal: Proposal = {
-			...planApply({directory, top: '', entries}, {root, current}, {}, copies, signal),
+			...(await planApply({directory, top: '', entries}, {root, current}, {}, copies, signal)),
 			top: findCommonTop(edited),
 			conflicts: 'paths',
 		};

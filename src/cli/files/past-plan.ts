@@ -12,8 +12,10 @@ import {HekafsError} from '../../system/errors.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type BytePath, listAncestors} from '../../system/util/byte-path.ts';
+import {type CommandContext} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {describeGaps, describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';
+import {proveTree} from './snapshot.ts';
 
 const LOCKS_PREFIX = `${SCRIPT_LOCKS}/`;
 
@@ -45,11 +47,11 @@ const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): Dige
 export const planPastRestore = async (
 	files: PastFiles,
 	report: StatusReport,
-	signal: AbortSignal,
+	context: CommandContext,
 ): Promise<PastPlan & {readonly scan: TreeScan}> => {
 	const {path: top, directory} = files;
-	const root = report.mountpoint;
-	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(root, {signal, top})];
+	const [{signal}, tree] = [context, await proveTree(context, report.mountpoint)];
+	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(tree, {signal, top})];
 	if (!allPast.has(top) && !allCurrent.has(top) && files.inexact.length + files.gaps.length === 0)
 		throw new HekafsError('HEKAFS_REFUSED', `${displayPath(top)} exists neither now nor at that time`, {
 			remedy:
@@ -69,14 +71,14 @@ export const planPastRestore = async (
 	};
 	const select = (scan: TreeScan): TreeScan => new Map([...scan].filter(([path]) => isSelected(path)));
 	const [pastScan, currentScan] = [select(allPast), select(allCurrent)];
-	const current = addDigests(
-		root,
+	const current = await addDigests(
+		tree,
 		currentScan,
 		path => mayBeSame(pastScan.get(path), currentScan.get(path)),
 		signal,
 	);
 	const past = new Map(
-		[...addDigests(directory, pastScan, () => true, signal)].map(([path, entry]) => [
+		[...(await addDigests(directory, pastScan, () => true, signal))].map(([path, entry]) => [
 			path,
 			adoptMtime(entry, current.get(path)),
 		]),

@@ -41,7 +41,7 @@ export const restorePast = async (
 ): Promise<ExitCode> => {
 	const out = (text: string): void => printText(context, text);
 	using files = await fetchPastFiles(context, request);
-	const original = await planPastRestore(files, report, context.signal);
+	const original = await planPastRestore(files, report, context);
 	const plan = limitLosses(original, files);
 	const {proposal, rejected} = await omitRejected(context, report, {
 		top: files.path,

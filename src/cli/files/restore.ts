@@ -18,6 +18,7 @@ import {formatInexact, type Inexactness} from './past-files.ts';
 import {actionToJson, formatAction} from './past-plan.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
 import {restorePast, formatSkipped} from './restore-past.ts';
+import {proveTree} from './snapshot.ts';
 import {formatCount} from '../format.ts';
 import {omitRejected, requireAccepted} from './validate-proposal.ts';
 
@@ -147,12 +148,11 @@ const restoreArchive = async (
 		identity: options.identity,
 		signal,
 	});
-	const [source, root] = [extracted.tree, report.mountpoint];
-	const proposed = addDigests(source, await scanTree(source, {signal}), () => true, signal);
-	const current = await scanTree(root, {signal});
-	// Only files that may be equal have to be read through the mount.
-	const digested = addDigests(
-		root,
+	const [source, tree] = [extracted.tree, await proveTree(context, report.mountpoint)];
+	const proposed = await addDigests(source, await scanTree(source, {signal}), () => true, signal);
+	const current = await scanTree(tree, {signal});
+	const digested = await addDigests(
+		tree,
 		current,
 		each => mayBeSame(proposed.get(each), current.get(each)),
 		signal,

@@ -1,9 +1,31 @@
-/** Obtains a snapshot of the tree from hekafsd, which holds it for as long as the request stays open. */
+/** Obtains access to the present tree from hekafsd: a proof of the mirror, or a snapshot. */
 import {HekafsError} from '../../system/errors.ts';
 import {runControl} from '../../cluster/api/control-client.ts';
 import {type TreeSnapshot, type SnapshotCheck, type SnapshotRequest} from '../../store/lease/snapshots.ts';
+import {compileCoverage, type MirrorCoverage} from '../../store/lease/coverage.ts';
+import {DirectoryReader, ProvedTree, type TreeReader} from '../../store/mirror/tree-reader.ts';
+import {bypassPool} from '../../system/posix/libc.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {type CommandContext} from '../context.ts';
 import {createProgressDisplay} from '../terminal.ts';
+import {fetchLines} from './commit.ts';
+
+/**
+ * Returns the present tree, for reading much of it. System calls block this process from then on.
+ * @throws HekafsError as `runOperation`.
+ */
+export const proveTree = async (context: CommandContext, mountpoint: string): Promise<TreeReader> => {
+	// Cast: only root can serve this socket.
+	const [coverage, ...outdated] = (await fetchLines(context, '/v1/mirror-coverage', {})) as [
+		MirrorCoverage?,
+		...BytePath[],
+	];
+	bypassPool();
+	return new ProvedTree(
+		new DirectoryReader(mountpoint),
+		coverage && compileCoverage({...coverage, outdated}),
+	);
+};
 
 /** Disposal releases the snapshot. */
 export interface OpenSnapshot extends TreeSnapshot, Disposable {
@@ -12,7 +34,7 @@ export interface OpenSnapshot extends TreeSnapshot, Disposable {
 }
 
 /**
- * Requests a snapshot; see `Snapshots.serve`.
+ * Requests a snapshot, which hekafsd holds for as long as the request stays open; see `Snapshots.serve`.
  * @throws HekafsError as `runControl`.
  */
 export const openSnapshot = async (
@@ -33,14 +55,12 @@ export const openSnapshot = async (
 	return {
 		...snapshot,
 		check: async () => {
-			const changes: string[] = [];
 			const {text} = await runControl('/v1/snapshot-check', {id: snapshot.id}, () => undefined, {
 				socketPath,
 				signal: context.signal,
-				onLine: line => void changes.push(String(JSON.parse(line))),
 			});
 			// Cast: as above.
-			return {...JSON.parse(text), changes} as SnapshotCheck;
+			return JSON.parse(text) as SnapshotCheck;
 		},
 		[Symbol.dispose]: () => release.abort(),
 	};

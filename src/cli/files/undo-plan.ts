@@ -5,7 +5,6 @@ import {parseNodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedTree, type RestoreAction} from '../../store/backup/restore-plan.ts';
-import {addDigests} from '../../store/backup/restore.ts';
 import {type ScannedFile, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -15,6 +14,7 @@ import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {utimensat} from '../../system/posix/attributes.ts';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
+import {getSystemCode} from '../../system/posix/errno.ts';
 import {AT_FDCWD, cstring, AT} from '../../system/posix/libc.ts';
 import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
 import {
@@ -28,6 +28,7 @@ import {
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {runOperation, type CommandContext} from '../context.ts';
 import {conflictError, type Proposal} from './commit.ts';
+import {readEntryContent} from './diff.ts';
 import {parseLogLine} from './log.ts';
 import {formatInexact, fetchPastFiles} from './past-files.ts';
 import {planPastRestore} from './past-plan.ts';
@@ -54,22 +55,17 @@ interface ScannedTree {
 }
 
 /** Whether two trees have the same type, owner, mode and content at a path, or both lack it. Times do not count. */
-const isSameIn = (
-	path: BytePath,
-	trees: readonly [ScannedTree, ScannedTree],
-	signal: AbortSignal,
-): boolean => {
+const isSameIn = (path: BytePath, trees: readonly [ScannedTree, ScannedTree]): boolean => {
 	const [a, b] = trees.map(({entries}) => entries.get(path));
 	if (a === undefined || b === undefined) return a === b;
 	if (a.kind !== b.kind || a.mode !== b.mode || a.uid !== b.uid || a.gid !== b.gid) return false;
 	if (a.kind === 'directory') return true;
-	const digest = ({root}: ScannedTree): string =>
-		addDigests(root, new Map([[path, a]]), () => true, signal, false).get(path)!.digest;
+	const read = ({root}: ScannedTree): Buffer => readEntryContent(root, path, a);
 	try {
-		return a.size === b.size && digest(trees[0]) === digest(trees[1]);
+		return a.size === b.size && read(trees[0]).equals(read(trees[1]));
 	} catch (error) {
 		// Another writer has just removed or replaced the file.
-		if (getErrorCode(error) === 'HEKAFS_REFUSED') return false;
+		if (getSystemCode(error) !== undefined) return false;
 		throw error;
 	}
 };
@@ -172,9 +168,7 @@ const listChangedSince = async (
 			root: after.directory,
 			entries: await scanTree(after.directory, {signal: context.signal}),
 		};
-		return changed.filter(
-			path => !isAsLogged(path, committed) || !isSameIn(path, [committed, current], context.signal),
-		);
+		return changed.filter(path => !isAsLogged(path, committed) || !isSameIn(path, [committed, current]));
 	} catch (error) {
 		if (getErrorCode(error) === 'HEKAFS_REFUSED') return changed;
 		throw error;
@@ -187,12 +181,12 @@ const listChangedSince = async (
  * @returns A function that plans the rollback of the committed proposal, and throws as `scanTree`.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be copied.
  */
-export const prepareRollback = (
+export const prepareRollback = async (
 	root: string,
 	proposal: Proposal,
 	{tree: source}: UnpackDirectory,
 	signal: AbortSignal,
-): (() => Promise<Proposal>) => {
+): Promise<() => Promise<Proposal>> => {
 	const paths = new Set(proposal.changes.map(({path}) => path));
 	const select = (scan: TreeScan, digest: string): DigestedTree =>
 		new Map([...scan].flatMap(([path, entry]) => (paths.has(path) ? [[path, {...entry, digest}]] : [])));
@@ -201,7 +195,7 @@ export const prepareRollback = (
 		try {
 			using file = new ResolvedPath(root, pathToBytes(path));
 			mkdirSync(fullPath(source, getParentPath(path)), {recursive: true});
-			copyEntry(
+			await copyEntry(
 				root,
 				path,
 				fullPath(source, path),
@@ -232,7 +226,7 @@ export const prepareRollback = (
 		const {changes, left} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
 			{current, past: proposed},
-			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}], signal)),
+			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}])),
 			path => isOutside(proposal.top, path) || isExcluded(path, current.get(path)!.kind === 'directory'),
 		);
 		return {
@@ -265,7 +259,7 @@ export const planUndo = async (
 	const path = top === undefined ? note.top || '.' : pathToBytes(top).toString();
 	const files = await fetchPastFiles(context, {path, at: {timeMs: note.beforeMs}});
 	try {
-		const {changes: all, past, scan, inexact} = await planPastRestore(files, report, context.signal);
+		const {changes: all, past, scan, inexact} = await planPastRestore(files, report, context);
 		const own = all.filter(change => logged.has(displayPath(change.path)));
 		const paths = new Set(own.map(change => change.path));
 		const parents = new Set([...paths].flatMap(listAncestors));

@@ -6,7 +6,13 @@ import {sanitizeText} from '../../cluster/api/responses.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type DryRunResult} from '../../overlay/plugins/validators.ts';
 import {copyEntry} from '../../store/backup/copy-entry.ts';
-import {METADATA_DIRECTORY, scanTree, type ScannedFile, fullPath} from '../../store/backup/scan.ts';
+import {
+	METADATA_DIRECTORY,
+	scanTree,
+	type ReadableTree,
+	type ScannedFile,
+	fullPath,
+} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
@@ -26,6 +32,7 @@ import {type CommandContext} from '../context.ts';
 import {formatSize} from '../format.ts';
 import {type Proposal, fetchLines} from './commit.ts';
 import {type Inexactness} from './past-files.ts';
+import {proveTree} from './snapshot.ts';
 
 /** Unlike TMPDIR, it is accessible to the validators' user, and shared with a service that has PrivateTmp. */
 const COPY_PARENT = '/dev/shm';
@@ -74,21 +81,22 @@ const redirectLink = (root: string, copy: string, path: BytePath): void => {
 };
 
 const copyProposedTree = async (
+	context: CommandContext,
 	{changes, source, proposed}: Proposal,
 	root: string,
 	target: string,
-	signal: AbortSignal,
 ): Promise<void> => {
 	const replaced = new Set<string>([
 		METADATA_DIRECTORY,
 		...changes.flatMap(({what, path}) => (what === 'adjust' ? [] : [path])),
 	]);
 	// The copy must contain no set-user-ID program, and nothing that a validator can change.
-	const copy = (from: string, path: BytePath, entry: ScannedFile): void => {
-		copyEntry(from, path, fullPath(target, path), {...entry, mode: entry.mode & 0o755});
+	const copy = async (from: ReadableTree, path: BytePath, entry: ScannedFile): Promise<void> => {
+		await copyEntry(from, path, fullPath(target, path), {...entry, mode: entry.mode & 0o755});
 		if (entry.kind === 'symlink') redirectLink(root, target, path);
 	};
-	const current = await scanTree(root, {signal, includes: path => !replaced.has(path), skipsDamage: true});
+	const [{signal}, tree] = [context, await proveTree(context, root)];
+	const current = await scanTree(tree, {signal, includes: path => !replaced.has(path), skipsDamage: true});
 	let bytes = 0;
 	for (const [path, entry] of current)
 		try {
@@ -97,7 +105,7 @@ const copyProposedTree = async (
 				(entry.size > VALIDATE_MAX_BYTES || (bytes += entry.size + PAGE_BYTES) > COPY_MAX_BYTES)
 			)
 				symlinkSync(fullPath(root, path), fullPath(target, path));
-			else if (entry.kind !== 'other') copy(root, path, entry);
+			else if (entry.kind !== 'other') await copy(tree, path, entry);
 		} catch (error) {
 			// Another writer has just removed or replaced the file, it is in split brain, or a link is too long to redirect.
 			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'ESTALE', 'ELOOP', 'EINVAL', 'EIO', 'ENAMETOOLONG'))
@@ -113,7 +121,7 @@ const copyProposedTree = async (
 						target,
 						pathToBytes(what === 'adjust' ? joinPath(path, assumeBytePath('-')) : path),
 					);
-		if (what !== 'remove') copy(source, path, proposed.get(path)!);
+		if (what !== 'remove') await copy(source, path, proposed.get(path)!);
 	}
 };
 
@@ -148,7 +156,7 @@ export const validateProposedTree = async (
 	request: {readonly paths: BytePath[]; readonly all?: boolean},
 ): Promise<ReadonlyArray<DryRunResult & {readonly path: BytePath}>> => {
 	using copy = new UnpackDirectory(COPY_PARENT);
-	await copyProposedTree(proposal, mountpoint, copy.tree, context.signal).catch((cause: unknown) => {
+	await copyProposedTree(context, proposal, mountpoint, copy.tree).catch((cause: unknown) => {
 		throw new HekafsError('HEKAFS_REFUSED', 'cannot copy the tree for the validators', {
 			cause,
 			remedy: `Nothing was changed. Check that the tree fits into ${COPY_PARENT}, and try again.`,

@@ -131,7 +131,7 @@ const runDirectoryValidators = async (
 	chmodSync(fullPath(draft.tree, path), 0o644);
 	const entries = await scanTree(draft.tree, {signal});
 	using copies = new UnpackDirectory();
-	const proposal = planApply(
+	const proposal = await planApply(
 		{directory: draft.tree, top: '', entries, listed: new Set()},
 		{root, current: await scanTarget(root, path, signal)},
 		{},

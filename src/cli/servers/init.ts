@@ -53,7 +53,7 @@ const init = async (context: CommandContext, from: string | undefined): Promise<
 	const current = await scanTree(root, {signal, includes: () => false});
 	using copies = new UnpackDirectory();
 	const source = given ?? (await scanSource(builtIn.tree, '', signal));
-	const proposal = planApply(
+	const proposal = await planApply(
 		source,
 		{root, current},
 		{perms: true, owner: given !== undefined},

@@ -176,9 +176,11 @@ export const CONTROL_ENDPOINTS = {
 	/** Sends one line, a `TreeSnapshot`, which is held until the client disconnects. */
 	'/v1/snapshot': {
 		handler: 'local.snapshot',
-		request: z.object({waitMs: counterSchema.default(0), useMirror: z.boolean().default(true)}),
+		request: z.object({waitMs: counterSchema.default(0), rescan: flag}),
 	},
 	'/v1/snapshot-check': {handler: 'local.checkSnapshot', request: z.object({id: nonEmpty})},
+	/** Sends a `MirrorCoverage` if there is one, and each of its outdated paths on a further line. */
+	'/v1/mirror-coverage': {handler: 'local.coverage'},
 	/** Sends one line for each node, which `mergeNodeLocks` combines. */
 	'/v1/locks': {handler: 'locks.handleControlRequest', request: locksRequestSchema},
 	'/v1/recover': {handler: 'recovery.handleCommand', request: commandSchema},

@@ -333,8 +333,8 @@ export class DaemonControl implements Service<'control'> {
 
 	async rescan({progress}: ControlContext): Promise<ControlResult> {
 		await this.#waitUntilStable(progress);
-		this.#options.history.requestScan();
-		await this.#options.invalidateLeases();
+		// The history's scan relies on the mirror until the invalidation.
+		await this.#options.invalidateLeases().finally(() => this.#options.history.requestScan());
 		return {text: 'all nodes now read the current files'};
 	}
 

@@ -1,5 +1,6 @@
 /** The routes of hekafsd: the public status, and the control and peer endpoints bound to their handlers. */
 import {HekafsError} from '../../system/errors.ts';
+import {type MirrorCoverage} from '../../store/lease/coverage.ts';
 import {type Snapshots} from '../../store/lease/snapshots.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
@@ -109,6 +110,7 @@ export interface RouteHandlers extends Omit<Services, 'local'> {
 	readonly onStatusRequest?: () => void;
 	readonly contacts?: () => readonly PeerContact[];
 	readonly snapshots: Pick<Snapshots, 'serve' | 'check'>;
+	readonly readCoverage: () => Promise<MirrorCoverage | undefined>;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -172,18 +174,25 @@ const statusRoutes = ({
 ];
 
 /** The endpoints that only format this node's state. */
-const createLocalService = ({report, contacts, snapshots}: RouteHandlers): Service<'local'> => ({
+const createLocalService = ({
+	report,
+	contacts,
+	snapshots,
+	readCoverage,
+}: RouteHandlers): Service<'local'> => ({
 	peerReport: ({from}) => toPeerReport(toPublicReport(report(), {withDigests: true}), from),
 	contacts: () => contacts?.() ?? [],
 	async snapshot(request, context) {
 		await snapshots.serve(request, {...context, send: snapshot => context.line(JSON.stringify(snapshot))});
 		return {text: ''};
 	},
-	async checkSnapshot({id}, {line}) {
-		const check = await snapshots.check(id);
-		// One line for all changes could exceed the client's limit.
-		if (check.kind === 'changed') for (const key of check.changes) line(JSON.stringify(key));
-		return {text: JSON.stringify({...check, changes: undefined})};
+	checkSnapshot: async ({id}) => ({text: JSON.stringify(await snapshots.check(id))}),
+	async coverage({line}) {
+		const coverage = await readCoverage();
+		// One line for all paths could exceed the client's limit.
+		for (const each of coverage ? [{...coverage, outdated: []}, ...coverage.outdated] : [])
+			line(JSON.stringify(each));
+		return {text: ''};
 	},
 });
 

@@ -1,5 +1,4 @@
 /** Finds the files that hooks' patterns match, through symbolic links as well. Performs no I/O of its own. */
-import {isDeepStrictEqual} from 'node:util';
 import {isRetryable} from '../../store/journal/ports.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT} from '../../system/posix/statx.ts';
 import {
@@ -12,13 +11,16 @@ import {
 import {compileGlobs} from '../../system/util/globs.ts';
 import {decodePath, type FileStamps} from './hook-schedule.ts';
 
-/** As in `BackingDirent`. */
+/** A name in a directory. */
 export interface HookTreeEntry {
 	readonly name: Uint8Array;
 	readonly ino: string;
 	readonly mode: number;
 	readonly size: number;
+	/** From `makeChangeStamp`. */
 	readonly stamp: string;
+	/** As in `ListedEntry`. */
+	readonly crc?: number | undefined;
 }
 
 /** An entry and its path from the root, which leads through no symbolic link. */
@@ -235,7 +237,8 @@ export class ReplacementDetector {
 		this.#previous = files;
 		for (const [path, pending] of this.#pending) {
 			const file = files.get(path);
-			if (!isDeepStrictEqual(file, pending.file)) Object.assign(pending, {file, sinceMs: nowMs});
+			if (file?.stamp !== pending.file?.stamp || file?.digest !== pending.file?.digest)
+				Object.assign(pending, {file, sinceMs: nowMs});
 			const isAccepted =
 				file !== undefined && file.size > 0 && file.digest !== null && file.digest !== pending.formerDigest;
 			const waitMs = file?.size === 0 ? REPLACEMENT_WAIT_MS : NEXT_STEP_WAIT_MS;

@@ -1,70 +1,91 @@
-/** Reads the tree for the hooks' scans. */
+/** Presents the tree to the hooks' scans. */
+import {createHash} from 'node:crypto';
+import {crc32} from 'node:zlib';
 import {LRUCache} from 'lru-cache';
-import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {isRetryable} from '../../store/journal/ports.ts';
-import {S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
-import {pathToBytes} from '../../system/util/byte-path.ts';
-import {type HookTree, type HookTreeFile} from './hook-scan.ts';
+import {collectContent, type ListedEntry, type TreeReader} from '../../store/mirror/tree-reader.ts';
+import {isMissing, orThrow} from '../../system/backing/files.ts';
+import {makeChangeStamp} from '../../system/backing/read-cache.ts';
+import {isErrno} from '../../system/posix/errno.ts';
+import {decodeStatx, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
+import {
+	type BytePath,
+	getBaseName,
+	getParentPath,
+	joinPath,
+	pathToBytes,
+} from '../../system/util/byte-path.ts';
+import {type HookTree, type HookTreeEntry, type HookTreeFile} from './hook-scan.ts';
 
-/** Deadline for one call, such as listing one part of a large directory. */
-const CALL_TIMEOUT_MS = 10_000;
 /** A larger file is compared only by its attributes. */
 const DIGEST_MAX_BYTES = 1 << 20;
 /** A link and a target for each file that can match. */
 const SUMMARIES_MAX = 2 * 65_536;
 
+const describeEntry = (name: BytePath, {statx, crc}: ListedEntry): HookTreeEntry => {
+	const state = decodeStatx(statx);
+	return {...state, name: pathToBytes(name), stamp: makeChangeStamp(statx, state), crc};
+};
+
+/** Lists a directory, or only one name in it. Throws if an entry is damaged. */
+const listEntries = async (tree: TreeReader, path: BytePath, only?: BytePath): Promise<HookTreeEntry[]> =>
+	[...((await tree.list(path, only))?.entries ?? [])].flatMap(([name, entry]) => {
+		if (isErrno(entry)) return isMissing(entry) ? [] : (orThrow(entry, joinPath(path, name)) as never);
+		return describeEntry(name, entry);
+	});
+
 /**
- * Caches link targets and content digests across scans. Digests are needed because GlusterFS never moves a ctime
- * backwards, so that `cp -p` on a node whose clock is behind can leave all attributes as they were (GLUSTER.md G31).
+ * Retains link targets and digests for as long as the mirror has the same checksum. Digests are needed because GlusterFS
+ * never moves a ctime backwards, so that `cp -p` on a node whose clock is behind can leave all attributes as they were
+ * (GLUSTER.md G31).
  */
 export class HookTreeReader {
-	/** By inode number. Promises are stored, so that `invalidate` also covers a read in progress. */
-	readonly #summaries = new LRUCache<string, {readonly stamp: string; readonly text: Promise<string | null>}>(
-		{
-			maxSize: SUMMARIES_MAX,
-			sizeCalculation: () => 1,
-		},
-	);
+	/** By inode number. An entry is empty during the read, and if the mirror lacks that content. */
+	readonly #summaries = new LRUCache<string, {readonly key?: string; readonly text?: string}>({
+		maxSize: SUMMARIES_MAX,
+		sizeCalculation: () => 1,
+	});
 
-	/**
-	 * Makes the next scan read a file again.
-	 * @param ino 16 hexadecimal digits.
-	 * @returns Whether a scan has read the file.
-	 */
-	invalidate(ino: string): boolean {
-		return this.#summaries.delete(ino);
+	/** Whether a scan has read the file with this inode number, of 16 hexadecimal digits. */
+	hasRead(ino: string): boolean {
+		return this.#summaries.has(ino);
 	}
 
-	/** Returns access to the tree through one mount. Its methods throw as `Backing.call`. */
-	bind(backing: Backing, mountpoint: string): HookTree {
-		const calls = bindBackingCalls(backing, () => CALL_TIMEOUT_MS);
+	/** Returns access to the tree for one scan. Its methods throw as those of `tree`. */
+	bind(tree: TreeReader, mountpoint: string): HookTree {
 		return {
 			mountpoint,
-			list: async path => calls.entries(pathToBytes(path)),
-			lookUp: async path => calls.entryAt(pathToBytes(path)),
-			summarize: async file => {
-				const [type, path] = [file.mode & S_IFMT, pathToBytes(file.path)];
-				if (type === S_IFLNK) return this.#readCached(file, async () => calls.readlink(path));
-				if (type !== S_IFREG || file.size > DIGEST_MAX_BYTES) return null;
-				return this.#readCached(file, async () => calls.digest(path, file.size));
+			list: async path => listEntries(tree, path),
+			async lookUp(path) {
+				if (path !== '') return (await listEntries(tree, getParentPath(path), getBaseName(path)))[0] ?? null;
+				const root = await tree.list('', () => false);
+				return root && describeEntry('', root);
 			},
+			summarize: async file =>
+				this.#summarize(tree, file).catch((error: unknown) => {
+					// One file that is in split brain must not pause all hooks.
+					if (isRetryable(error)) throw error;
+					return null;
+				}),
 		};
 	}
 
-	async #readCached({ino, stamp}: HookTreeFile, read: () => Promise<string | null>): Promise<string | null> {
+	async #summarize(
+		tree: TreeReader,
+		{path, ino, mode, size, stamp, crc}: HookTreeFile,
+	): Promise<string | null> {
+		const type = mode & S_IFMT;
+		if (type !== S_IFLNK && (type !== S_IFREG || size > DIGEST_MAX_BYTES)) return null;
 		const cached = this.#summaries.get(ino);
-		if (cached?.stamp === stamp) return cached.text;
-		const reading = read();
-		this.#summaries.set(ino, {stamp, text: reading});
-		let text: string | null = null;
-		try {
-			text = await reading;
-		} catch (error) {
-			// One file that is in split brain, or was replaced since the listing, must not pause all hooks.
-			if (isRetryable(error)) throw error;
-		} finally {
-			if (text === null) this.invalidate(ino);
-		}
+		if (cached?.key === `${stamp} ${crc}`) return cached.text!;
+		this.#summaries.set(ino, {});
+		const entry = await tree.read(path, size);
+		if (entry === null || (decodeStatx(entry.statx).mode & S_IFMT) !== type) return null;
+		const content = await collectContent(entry);
+		if (content.length !== size) return null;
+		const text =
+			type === S_IFLNK ? content.toString('latin1') : createHash('sha256').update(content).digest('base64');
+		if (crc32(content) === crc) this.#summaries.set(ino, {key: `${stamp} ${crc}`, text});
 		return text;
 	}
 }

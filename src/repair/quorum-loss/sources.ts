@@ -1,12 +1,12 @@
 /** Reads this node's bricks and mirrors from disk, as sources of a recovery. None is modified. */
 import {readdir} from 'node:fs/promises';
 import {basename, join} from 'node:path';
-import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {crc32} from 'node:zlib';
 import {PATH_BYTES_MAX} from '../../store/backup/create.ts';
-import {quotePath, readMirror, readMount, type TreeEntry} from '../../store/backup/read-tree.ts';
+import {quotePath, readDirectory, readMirror} from '../../store/backup/read-tree.ts';
 import {fullPath, toScannedFile} from '../../store/backup/scan.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
+import {type TreeEntry} from '../../store/mirror/tree-reader.ts';
 import {TRANSACTIONS} from '../../store/transaction/directory.ts';
 import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {isBlamingForData} from '../../gluster/data-blame.ts';
@@ -69,7 +69,7 @@ const rejectChanges =
  * @throws HekafsError HEKAFS_BUSY if it does; HEKAFS_REFUSED if an entry is unreadable.
  */
 export const readDirectoryTree = (root: string): AsyncGenerator<TreeEntry> =>
-	readMount(root, undefined, rejectChanges(root), isUserPath);
+	readDirectory(root, rejectChanges(root), isUserPath);
 
 /** Gives a brick's entries the times that clients see. An entry without such times was never healed, and gets ctime 0. */
 async function* withClientTimes(
@@ -97,9 +97,6 @@ async function* withClientTimes(
 const findBrick = ({self, state}: LocalSources): string | undefined =>
 	state !== undefined && !state.founding && hasServer(state.set, self) ? state.brick?.directory : undefined;
 
-/** The mirror is read with blocking calls. */
-const YIELD_EVERY = 100;
-
 /**
  * Reads the entries of a tree that an archive can hold, each directory before its contents.
  * @param directory The brick or mirror.
@@ -116,10 +113,10 @@ export async function* readSource(
 	const tree =
 		part === 'mirror'
 			? readMirror(directory, onDefect)
-			: withClientTimes(directory, readMount(directory, undefined, onChanged, includes, onDefect), onDefect);
+			: withClientTimes(directory, readDirectory(directory, onChanged, includes, onDefect), onDefect);
 	let count = 0;
 	for await (const entry of tree) {
-		if (++count % YIELD_EVERY === 0) await yieldToEventLoop();
+		count++;
 		if (toScannedFile(entry.statx).kind === 'other') onDefect(`${quotePath(entry.path)} is a special file`);
 		else if (entry.path.length > PATH_BYTES_MAX) onDefect(`${quotePath(entry.path)} is too long`);
 		else yield entry;

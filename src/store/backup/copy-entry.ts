@@ -1,14 +1,14 @@
 /** Copies single entries and their attributes between trees. Follows no symbolic link below the root of the source. */
 import * as fs from 'node:fs';
-import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {futimens} from '../../system/posix/attributes.ts';
 import {systemError} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {fremovexattr, fsetxattr, lsetxattr, readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
-import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {type ScannedFile} from './scan.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {collectContent} from '../mirror/tree-reader.ts';
+import {type ReadableTree, type ScannedFile, toReader, toScannedFile} from './scan.ts';
 
 /**
  * Checks that a descriptor refers to the expected inode.
@@ -44,46 +44,32 @@ const replaceXattrs = (fd: number, wanted: readonly Xattr[]): void => {
 
 /**
  * Copies an entry to a private place, with the given owner and mode. A directory is created empty, or updated.
- * @throws The system error; EINVAL if the entry has changed its type.
+ * @throws The system error; ESTALE if the entry has vanished, shrunk or changed its type.
  */
-export const copyEntry = (
-	root: string,
+export const copyEntry = async (
+	tree: ReadableTree,
 	path: BytePath,
 	target: Buffer,
 	{kind, uid, gid, mode}: ScannedFile,
 	xattrs: readonly Xattr[] = [],
-): void => {
+): Promise<void> => {
 	if (kind === 'directory') fs.mkdirSync(target, {recursive: true});
 	else {
-		using source = new ResolvedPath(root, pathToBytes(path));
-		if (kind === 'symlink') fs.symlinkSync(fs.readlinkSync(source.full, 'buffer'), target);
+		const entry = await toReader(tree).read(path);
+		const found = entry && toScannedFile(entry.statx);
+		if (found?.kind !== kind) throw systemError('ESTALE', 'the file was replaced concurrently');
+		if (kind === 'symlink') fs.symlinkSync(await collectContent(entry!), target);
 		else {
 			fs.writeFileSync(target, '', {flag: 'wx'});
-			readChunks(source.full, chunk => fs.appendFileSync(target, chunk));
+			for await (const chunk of entry!.content) fs.appendFileSync(target, chunk);
+			if (fs.statSync(target).size < found.size)
+				throw systemError('ESTALE', 'the file was changed concurrently');
 		}
 	}
 	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
 	fs.lchownSync(target, uid, gid);
 	for (const {name, value} of xattrs) orThrow(lsetxattr(cstring(target), cstring(name), value), 'setxattr');
 	if (kind !== 'symlink') fs.chmodSync(target, mode);
-};
-
-const chunk = Buffer.allocUnsafeSlow(1 << 16);
-
-/**
- * Reads a regular file without following a final symlink. Each chunk is valid only until `use` returns.
- * @throws The system error; EINVAL for any other file type.
- */
-export const readChunks = (full: Buffer, use: (chunk: Buffer) => void): void => {
-	const fd = fs.openSync(full, O.RDONLY | O.NOFOLLOW | O.NONBLOCK);
-	try {
-		if (!fs.fstatSync(fd).isFile()) throw systemError('EINVAL', 'not a regular file');
-		// Only the end of a regular file gives a short read.
-		for (let length = chunk.length; length === chunk.length;)
-			use(chunk.subarray(0, (length = fs.readSync(fd, chunk))));
-	} finally {
-		fs.closeSync(fd);
-	}
 };
 
 /**

@@ -4,6 +4,7 @@ import path from 'node:path';
 import {Readable} from 'node:stream';
 import {HekafsError} from '../../system/errors.ts';
 import {countLinks} from '../mirror/record.ts';
+import {type TreeEntry} from '../mirror/tree-reader.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {
 	type Compression,
@@ -12,7 +13,7 @@ import {
 	type Recipients,
 	writeStream,
 } from './archive.ts';
-import {quotePath, type TreeEntry} from './read-tree.ts';
+import {quotePath} from './read-tree.ts';
 import {toScannedFile} from './scan.ts';
 import {encodeHeader, END_OF_ARCHIVE, getPadding} from './tar.ts';
 

@@ -1,13 +1,8 @@
 /** Prepares trees for a comparison: extracts an archive after validating it, and computes digests. */
 import {createHash} from 'node:crypto';
-import * as fs from 'node:fs';
-import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {close, O, openat} from '../../system/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
-import {readUserXattrs} from '../../system/posix/xattr.ts';
-import {type BytePath, pathToBytes, getBaseName, getParentPath} from '../../system/util/byte-path.ts';
-import {groupBy} from '../../system/util/group-by.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
+import {type TreeEntry} from '../mirror/tree-reader.ts';
 import {
 	type ArchiveSource,
 	listArchive,
@@ -16,29 +11,17 @@ import {
 	findUnsafeMembers,
 	unpackArchive,
 } from './archive.ts';
-import {readChunks} from './copy-entry.ts';
-import {type DigestedTree} from './restore-plan.ts';
-import {type ScannedFile, fullPath, type TreeScan} from './scan.ts';
+import {type DigestedFile, type DigestedTree} from './restore-plan.ts';
+import {type ReadableTree, type ScannedFile, toReader, type TreeScan, unreadableError} from './scan.ts';
 import {UnpackDirectory} from './unpack-directory.ts';
 
-const serializeXattrs = (full: Buffer): string => {
-	const fd = openat(AT_FDCWD, cstring(full), O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
-	if (fd < 0) return '';
-	try {
-		return readUserXattrs(fd)
-			.map(({name, value}) => `${name.toString('latin1')}=${value.toString('hex')}`)
-			.sort()
-			.join('\n');
-	} finally {
-		close(fd);
-	}
-};
-
-const computeDigest = (full: Buffer, {kind}: ScannedFile, withXattrs: boolean): string => {
+const computeDigest = async ({content, xattrs}: TreeEntry, withXattrs: boolean): Promise<string> => {
 	const hash = createHash('sha256');
-	if (kind === 'symlink') return hash.update(fs.readlinkSync(full, {encoding: 'buffer'})).digest('hex');
-	if (kind === 'file') readChunks(full, chunk => void hash.update(chunk));
-	return kind === 'other' ? '' : `${hash.digest('hex')} ${withXattrs ? serializeXattrs(full) : ''}`;
+	for await (const chunk of content) hash.update(chunk);
+	const attributes = (withXattrs ? xattrs : []).map(
+		({name, value}) => `${name.toString('latin1')}=${value.toString('hex')}`,
+	);
+	return `${hash.digest('hex')} ${attributes.sort().join('\n')}`;
 };
 
 /**
@@ -46,37 +29,30 @@ const computeDigest = (full: Buffer, {kind}: ScannedFile, withXattrs: boolean): 
  * @param needsDigest Selects the paths to read. The others get an empty digest.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read.
  */
-export const addDigests = (
-	root: string,
+export const addDigests = async (
+	tree: ReadableTree,
 	scan: TreeScan,
 	needsDigest: (path: BytePath) => boolean,
 	signal: AbortSignal,
 	withXattrs = true,
-): DigestedTree => {
-	const digests = new Map<BytePath, string>();
-	// Each path component costs a request, so a directory is looked up once.
-	for (const paths of groupBy([...scan.keys()].filter(needsDigest), getParentPath).values()) {
-		let path = paths[0]!;
-		try {
-			using directory = new ResolvedPath(root, pathToBytes(path));
-			for (path of paths)
-				digests.set(
-					path,
-					computeDigest(
-						directory.siblingPath(path === '' ? '.' : pathToBytes(getBaseName(path))),
-						scan.get(path)!,
-						withXattrs,
-					),
-				);
-		} catch (error) {
-			throw new HekafsError('HEKAFS_REFUSED', `cannot read ${fullPath(root, path).toString()}`, {
-				cause: error,
-				remedy: 'The file may have just been removed. Check `hfs_config status`, then try again.',
-			});
-		}
+): Promise<DigestedTree> => {
+	const [reader, digested] = [toReader(tree), new Map<BytePath, DigestedFile>()];
+	for (const [path, file] of scan) {
 		signal.throwIfAborted();
+		const read = async (): Promise<string | null> => {
+			const entry = await reader.read(path);
+			return entry && computeDigest(entry, withXattrs && file.kind !== 'symlink');
+		};
+		const digest =
+			file.kind === 'other' || !needsDigest(path)
+				? ''
+				: await read().catch((error: unknown) => {
+						throw unreadableError(path, error);
+					});
+		if (digest === null) throw unreadableError(path);
+		digested.set(path, {...file, digest});
 	}
-	return new Map([...scan].map(([path, entry]) => [path, {...entry, digest: digests.get(path) ?? ''}]));
+	return digested;
 };
 
 /** Whether two entries can only be told apart by their digests. */

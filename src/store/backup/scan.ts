@@ -1,22 +1,16 @@
-/**
- * Scans the names and attributes of a directory tree, for a restore.
- */
-import {setImmediate as turn} from 'node:timers/promises';
+/** Scans the names and attributes of a tree, for a comparison. */
 import {isMissing} from '../../system/backing/files.ts';
 import {readCtimeMs} from '../../system/backing/read-cache.ts';
-import {close, openat, O} from '../../system/posix/files.ts';
-import {listNames} from '../mirror/store.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {errnoName, isErrno, getErrno, Errno} from '../../system/posix/errno.ts';
-import {AT, AT_FDCWD, cstring, toCString} from '../../system/posix/libc.ts';
-import {statx, STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
-import {getIno, getSize} from '../mirror/record.ts';
+import {isErrno, Errno, errnoName, hasErrorCode, systemError} from '../../system/posix/errno.ts';
+import {STATX, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/statx.ts';
 import {type BytePath, joinPath, pathToBytes, splitNames} from '../../system/util/byte-path.ts';
+import {displayPath} from '../journal/log.ts';
+import {getIno, getSize} from '../mirror/record.ts';
+import {DirectoryReader, type TreeReader} from '../mirror/tree-reader.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
-/** The scan yields to the event loop after this many entries, so that signals are handled. */
-const YIELD_EVERY = 100;
 
 export type FileKind = 'directory' | 'file' | 'symlink' | 'other';
 
@@ -57,20 +51,27 @@ export const toScannedFile = (attributes: Buffer): ScannedFile => ({
 	mtime: {sec: attributes.readBigInt64LE(STATX.mtimeSec), nsec: attributes.readUInt32LE(STATX.mtimeNsec)},
 });
 
-const unreadableError = (path: Buffer, detail: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `cannot read ${path.toString()}: ${detail}`, {
-		remedy: 'Check with `hfs_config status` that the filesystem is readable.',
+/** Returns the error for an entry that cannot be read. */
+export const unreadableError = (path: BytePath, cause?: unknown): HekafsError =>
+	new HekafsError('HEKAFS_REFUSED', `cannot read ${displayPath(path)}`, {
+		cause,
+		remedy: 'The file may have just been removed. Check `hfs_config status`, then try again.',
 	});
 
+/** A tree, or the path of an ordinary directory. */
+export type ReadableTree = TreeReader | string;
+
+export const toReader = (tree: ReadableTree): TreeReader =>
+	typeof tree === 'string' ? new DirectoryReader(tree) : tree;
+
 /**
- * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during
- * the scan are omitted.
+ * Reads the attributes of all entries. Files that vanish during the scan are omitted.
  * @param options `top` limits the scan to one path, its ancestors and its contents. `includes` selects the entries
  *   below the root, by default all but the internal metadata. `skipsDamage` omits entries that give EIO.
  * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
 export const scanTree = async (
-	root: string,
+	tree: ReadableTree,
 	{
 		signal,
 		top = '',
@@ -83,30 +84,29 @@ export const scanTree = async (
 		readonly skipsDamage?: boolean;
 	},
 ): Promise<TreeScan> => {
-	const entries = new Map<BytePath, ScannedFile>();
-	const statxBuffer = Buffer.alloc(STATX_SIZE);
-	const isOmitted = (errno: number): boolean => isMissing(errno) || (skipsDamage && errno === Errno.EIO);
-	// The walk uses descriptors, so that it follows no symbolic link and looks each name up once.
-	const visit = async (path: BytePath, parent: number, name: Buffer): Promise<void> => {
-		if (entries.size % YIELD_EVERY === 0) await turn();
+	const [reader, entries] = [toReader(tree), new Map<BytePath, ScannedFile>()];
+	const visit = async (path: BytePath): Promise<void> => {
 		signal.throwIfAborted();
-		const result = statx(parent, name, AT.SYMLINK_NOFOLLOW | AT.STATX_FORCE_SYNC, statxBuffer);
-		if (isOmitted(result) && path !== '') return;
-		if (result < 0) throw unreadableError(fullPath(root, path), errnoName(result));
-		const entry = toScannedFile(statxBuffer);
-		entries.set(path, entry);
-		if (entry.kind !== 'directory') return;
-		const fd = openat(parent, name, O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
-		const next = splitNames(top)[splitNames(path).length];
-		try {
-			const names = isErrno(fd) ? fd : next === undefined ? await listNames(fd).catch(getErrno) : [next];
-			if (isErrno(names) && !isOmitted(names)) throw unreadableError(fullPath(root, path), errnoName(names));
-			for (const each of isErrno(names) ? [] : names.sort())
-				if (includes(joinPath(path, each))) await visit(joinPath(path, each), fd, toCString(each));
-		} finally {
-			if (fd >= 0) close(fd);
+		const isIncluded = (name: BytePath): boolean => includes(joinPath(path, name));
+		const listing = await reader
+			.list(path, splitNames(top)[splitNames(path).length] ?? isIncluded)
+			.catch((error: unknown) => {
+				if (skipsDamage && path !== '' && hasErrorCode(error, 'EIO')) return null;
+				throw unreadableError(path, error);
+			});
+		if (listing === null && path === '') throw unreadableError(path);
+		if (listing === null) return;
+		entries.set(path, toScannedFile(listing.statx));
+		for (const name of [...listing.entries.keys()].filter(isIncluded).sort()) {
+			const [child, listed] = [joinPath(path, name), listing.entries.get(name)!];
+			if (isErrno(listed)) {
+				if (isMissing(listed) || (skipsDamage && listed === Errno.EIO)) continue;
+				throw unreadableError(child, systemError(errnoName(listed), 'statx'));
+			}
+			if (getFileType(listed.statx) === S_IFDIR) await visit(child);
+			else entries.set(child, toScannedFile(listed.statx));
 		}
 	};
-	await visit('', AT_FDCWD, cstring(`${root}/.`));
+	await visit('');
 	return entries;
 };

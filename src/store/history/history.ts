@@ -62,7 +62,7 @@ type HistoryUser = 'history' | 'history-reader';
 
 /** Dependencies of `History`. */
 export interface HistoryOptions
-	extends Pick<TreeScannerOptions, 'isUp'>, Pick<OpenFileOptions, 'getHandles'> {
+	extends Pick<TreeScannerOptions, 'isUp' | 'proveMirror'>, Pick<OpenFileOptions, 'getHandles'> {
 	readonly node: HistoryNode;
 	readonly limits: HistoryLimits;
 	readonly clock: ClusterClock;
@@ -612,6 +612,7 @@ export class History {
 			backing,
 			fileLimitBytes: limits.fileLimitBytes,
 			isUp: this.#options.isUp,
+			proveMirror: this.#options.proveMirror,
 			observe,
 		});
 		let missed: readonly BytePath[] = [path];

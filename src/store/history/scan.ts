@@ -2,23 +2,25 @@
  * Compares the tree with the history, and records the differences: the initial state, and changes that bypassed the
  * overlay or were lost in a crash.
  */
-import {open, readdir, readlink} from 'node:fs/promises';
-import {type Backing, runInBacking} from '../../system/backing/backing.ts';
-import {isMissing, orThrow, withBeneath} from '../../system/backing/files.ts';
+import {type Backing} from '../../system/backing/backing.ts';
+import {isMissing} from '../../system/backing/files.ts';
 import {getErrorCode} from '../../system/errors.ts';
 import {isRetryable} from '../journal/ports.ts';
-import {readXattrsAt, statAt} from '../mirror/source.ts';
-import {procFdPath} from '../../system/posix/blocking.ts';
-import {isErrno} from '../../system/posix/errno.ts';
-import {O} from '../../system/posix/files.ts';
-import * as pooled from '../../system/posix/pooled.ts';
+import {
+	collectContent,
+	DirectoryReader,
+	type ListedEntry,
+	type ProvedMirror,
+	ProvedTree,
+	type TreeReader,
+} from '../mirror/tree-reader.ts';
+import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {decodeStatx, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {
 	type BytePath,
 	getBaseName,
 	getParentPath,
 	joinPath,
-	pathToBytes,
 	splitNames,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
@@ -31,21 +33,19 @@ import {
 	type InodeId,
 	readAttributes,
 	ROOT_INODE,
-	type ContentChange,
 } from './events.ts';
 import {hasType} from './past-tree.ts';
-import {CHUNK_BYTES, type ContentLoader} from './store.ts';
+import {type ContentLoader} from './store.ts';
 import {hasSameMetadata, type InodeVersion, type Timelines} from './timelines.ts';
 import {toWallTime} from './wall-time.ts';
 
-/** Deadline for reading one entry. */
-const LIMIT = {timeoutMs: 30_000};
 const METADATA_DIRECTORY = '.hekafs';
-const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
 
 /** Dependencies of `TreeScanner`. */
 export interface TreeScannerOptions {
 	readonly backing: Backing;
+	/** See `Store.proveMirror`. */
+	readonly proveMirror?: (() => Promise<ProvedMirror | undefined>) | undefined;
 	readonly timelines: Timelines;
 	readonly loader: ContentLoader;
 	readonly fileLimitBytes: number;
@@ -55,17 +55,27 @@ export interface TreeScannerOptions {
 	readonly observe: (read: () => Promise<HistoryChange | undefined>) => Promise<void>;
 }
 
-const readContent = async (fd: number, size: number): Promise<Buffer> => {
-	const content = Buffer.alloc(size);
-	for (let at = 0; at < size;) {
-		const got = orThrow(
-			await pooled.pread(fd, content.subarray(at), Math.min(size - at, CHUNK_BYTES), at),
-			'read',
-		);
-		if (got === 0) return content.subarray(0, at);
-		at += got;
-	}
-	return content;
+const identify = (path: BytePath, {statx}: ListedEntry): InodeId =>
+	path === '' ? ROOT_INODE : decodeStatx(statx).ino;
+
+/** Reads the state of an inode. Returns null if the path is missing, or the file is shrinking. */
+const readInode = async (tree: TreeReader, path: BytePath, limitBytes: number) => {
+	const entry = await tree.read(path, limitBytes);
+	if (entry === null) return null;
+	const [attributes, bytes] = [readAttributes(entry.statx), await collectContent(entry)];
+	const is = (type: number): boolean => hasType({attributes}, type);
+	const isTooLarge = attributes.size > limitBytes;
+	if (is(S_IFREG) && !isTooLarge && bytes.length < attributes.size) return null;
+	const describeFile = () => (isTooLarge ? 'too-large' : describeContent(bytes));
+	const xattrs = is(S_IFREG) || is(S_IFDIR) ? entry.xattrs : [];
+	return {
+		kind: 'inode',
+		inode: identify(path, entry),
+		attributes,
+		content: is(S_IFREG) ? describeFile() : EMPTY_CONTENT,
+		target: is(S_IFLNK) ? toBytePath(bytes) : undefined,
+		xattrs: xattrs.map(({name, value}) => [name.toString('latin1'), value.toString('latin1')] as const),
+	} satisfies InodeChange;
 };
 
 /**
@@ -75,39 +85,22 @@ const readContent = async (fd: number, size: number): Promise<Buffer> => {
  * @throws As `Backing.call`.
  */
 export const readFileState = async (backing: Backing, path: BytePath, limitBytes: number) => {
-	const describe = async (fd: number) => {
-		const statx = await statAt(fd, '', true);
-		if (isErrno(statx) || !hasType({attributes: decodeStatx(statx)}, S_IFREG)) return null;
-		const attributes = readAttributes(statx);
-		const read = async (): Promise<ContentChange> => {
-			await using file = await open(procFdPath(fd));
-			return describeContent(await readContent(file.fd, attributes.size));
-		};
-		const content = attributes.size > limitBytes ? 'too-large' : await read();
-		return {kind: 'inode', inode: decodeStatx(statx).ino, attributes, content} satisfies InodeChange;
-	};
-	return runInBacking(
-		backing,
-		async root => withBeneath(root, pathToBytes(path), O.PATH | O.NOFOLLOW, describe),
-		LIMIT,
-	);
-};
-
-/** Returns the `struct statx` of a name, or null if it is not certain whether the name exists. */
-const lookUp = async (directory: number, name: BytePath): Promise<Buffer | 'absent' | null> => {
-	const result = await statAt(directory, name, true);
-	if (!isErrno(result)) return result;
-	if (!isMissing(result)) orThrow(result, 'statx');
-	// GlusterFS can return a spurious ENOENT (GLUSTER.md G27).
-	return (await readdir(procFdPath(directory), {encoding: 'latin1'})).includes(name) ? null : 'absent';
+	const found = await readInode(new DirectoryReader(backing), path, limitBytes);
+	if (found === null || !hasType(found, S_IFREG)) return null;
+	const {kind, inode, attributes, content} = found;
+	return {kind, inode, attributes, content};
 };
 
 const hasSameMtime = (a: InodeAttributes | undefined, b: InodeAttributes): boolean =>
 	a?.size === b.size && a.mtimeSec === b.mtimeSec && a.mtimeNsec === b.mtimeNsec;
 
-/** One scan. It follows no symbolic links. Its methods throw if the mount is unavailable or full, as `Backing.call`. */
+/**
+ * One scan. It searches the mirror for differences, and reads each of them again from the servers, because its event
+ * must not be older than its time. The methods throw if the mount is unavailable or full, as `Backing.call`.
+ */
 export class TreeScanner {
 	readonly #options: TreeScannerOptions;
+	#tree!: ProvedTree;
 	/** The inodes that were compared, including the entries of a directory. */
 	readonly visited = new Set<InodeId>();
 	/** The paths that could not be read, for example because of a split brain. */
@@ -119,31 +112,11 @@ export class TreeScanner {
 
 	/** Scans a path, everything below it, and the names that lead to it. */
 	async scan(path: BytePath): Promise<void> {
+		const {backing, proveMirror} = this.#options;
+		this.#tree = new ProvedTree(new DirectoryReader(backing), await proveMirror?.());
 		await this.#tolerate('', async () => {
-			const statx = await this.#at('', DIRECTORY, async fd => statAt(fd, '', true));
-			if (statx !== null && !isErrno(statx)) await this.#visitInode('', ROOT_INODE, statx, splitNames(path));
-		});
-	}
-
-	async #at<T>(path: BytePath, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
-		return runInBacking(
-			this.#options.backing,
-			async root => withBeneath(root, pathToBytes(path), flags, use),
-			LIMIT,
-		);
-	}
-
-	/** Like `#at`, but returns null if the path has come to refer to another inode. */
-	async #atInode<T>(
-		path: BytePath,
-		inode: InodeId,
-		flags: number,
-		use: (fd: number, statx: Buffer) => Promise<T>,
-	): Promise<T | null> {
-		return this.#at(path, flags, async fd => {
-			const statx = await statAt(fd, '');
-			if (isErrno(statx)) return isMissing(statx) ? null : (orThrow(statx, 'statx') as never);
-			return path === '' || decodeStatx(statx).ino === inode ? use(fd, statx) : null;
+			const root = await this.#tree.list('', () => false);
+			if (root !== null) await this.#visitInode('', root, splitNames(path));
 		});
 	}
 
@@ -157,61 +130,65 @@ export class TreeScanner {
 	}
 
 	/** @param remaining The names that lead from `path` to the requested path. */
-	async #visitInode(
-		path: BytePath,
-		inode: InodeId,
-		statx: Buffer,
-		remaining: readonly BytePath[],
-	): Promise<void> {
-		if (remaining.length === 0 && this.visited.has(inode)) return;
-		const attributes = readAttributes(statx);
+	async #visitInode(path: BytePath, entry: ListedEntry, [next, ...rest]: readonly BytePath[]): Promise<void> {
+		const [inode, attributes] = [identify(path, entry), readAttributes(entry.statx)];
+		if (next === undefined && this.visited.has(inode)) return;
 		if (!(await this.#compareInode(path, inode, attributes))) return;
-		const [next, ...rest] = remaining;
-		if (!hasType({attributes}, S_IFDIR)) this.visited.add(inode);
-		else if (next !== undefined) await this.#visitName(joinPath(path, next), inode, rest);
-		else {
-			const listed = await this.#atInode(path, inode, DIRECTORY, async fd =>
-				readdir(procFdPath(fd), {encoding: 'buffer'}),
-			);
-			if (listed === null) return;
-			this.visited.add(inode);
-			const known = [...(this.#options.timelines.names.get(inode) ?? [])].flatMap(([name, timeline]) =>
-				(timeline.at(-1)?.inode ?? null) === null ? [] : [name],
-			);
-			for (const name of new Set([...listed.map(toBytePath), ...known]))
-				await this.#visitName(joinPath(path, name), inode, []);
+		if (!hasType({attributes}, S_IFDIR)) return void this.visited.add(inode);
+		const listing = await this.#tree.list(path, next);
+		if (listing === null || identify(path, listing) !== inode) return;
+		if (next === undefined) this.visited.add(inode);
+		const known = this.#options.timelines.names.get(inode)?.keys() ?? [];
+		for (const name of next === undefined ? new Set([...listing.entries.keys(), ...known]) : [next]) {
+			const child = joinPath(path, name);
+			if (child !== METADATA_DIRECTORY)
+				await this.#tolerate(child, async () =>
+					this.#visitName(child, inode, listing.entries.get(name), rest),
+				);
 		}
 	}
 
-	async #visitName(path: BytePath, directory: InodeId, remaining: readonly BytePath[]): Promise<void> {
-		if (path === METADATA_DIRECTORY) return;
+	/** @param listed The entry in the listing of `directory`, if any. */
+	async #visitName(
+		path: BytePath,
+		directory: InodeId,
+		listed: ListedEntry | Errno | undefined,
+		remaining: readonly BytePath[],
+	): Promise<void> {
 		const {timelines, observe} = this.#options;
-		await this.#tolerate(path, async () => {
-			const name = getBaseName(path);
-			const known = timelines.names.get(directory)?.get(name)?.at(-1)?.inode ?? null;
-			let statx = null as Buffer | 'absent' | null;
+		const [parent, name] = [getParentPath(path), getBaseName(path)];
+		const known = timelines.names.get(directory)?.get(name)?.at(-1)?.inode ?? null;
+		const toInode = (entry: ListedEntry | undefined): InodeId | null =>
+			entry === undefined ? null : identify(path, entry);
+		let found = listed;
+		if (isErrno(listed) || toInode(listed) !== known)
 			await observe(async () => {
-				statx = await this.#atInode(getParentPath(path), directory, DIRECTORY, async fd => lookUp(fd, name));
-				if (statx === null) return undefined;
-				const after = statx === 'absent' ? null : decodeStatx(statx).ino;
-				return after === known ? undefined : {kind: 'name', directory, name, after};
+				const listing = await this.#tree.source.list(parent, name);
+				found =
+					listing !== null && identify(parent, listing) === directory
+						? listing.entries.get(name)
+						: Errno.ESTALE;
+				if (isErrno(found) || toInode(found) === known) return undefined;
+				return {kind: 'name', directory, name, after: toInode(found)};
 			});
-			if (statx === null) this.visited.delete(directory);
-			else if (statx !== 'absent') await this.#visitInode(path, decodeStatx(statx).ino, statx, remaining);
-		});
+		if (found === undefined) return;
+		if (!isErrno(found)) await this.#visitInode(path, found, remaining);
+		else if (isMissing(found)) this.visited.delete(directory);
+		else this.unreadable.add(path);
 	}
 
 	/** @returns False if the inode has lost that name meanwhile. */
 	async #compareInode(path: BytePath, inode: InodeId, attributes: InodeAttributes): Promise<boolean> {
-		const {timelines, loader, observe} = this.#options;
+		const {timelines, loader, observe, fileLimitBytes} = this.#options;
 		const known = timelines.inodes.get(inode)?.at(-1);
 		if (known !== undefined && this.#canSkip(inode, known, attributes)) return true;
 		const hash = typeof known?.content === 'object' ? await loader.hash(known.content) : undefined;
-		let exists = false;
-		await observe(async () => {
-			const found = await this.#readInode(path, inode, attributes);
-			exists = found !== null;
-			if (found === null || known === undefined) return found ?? undefined;
+		let exists = false as boolean;
+		const findDifference = async (tree: TreeReader): Promise<HistoryChange | undefined> => {
+			const found = await readInode(tree, path, fileLimitBytes);
+			exists = found?.inode === inode;
+			if (found === null || !exists) return undefined;
+			if (known === undefined) return found;
 			const {content} = found;
 			const hasSameContent =
 				hash === undefined || typeof content === 'string'
@@ -222,7 +199,9 @@ export class TreeScanner {
 			// The writers' last events may be lost, or else the inode would have been skipped.
 			if (known.writers.length > 0) return {...found, isFound: !isSame, writers: []};
 			return !isSame || isNewlyReadable ? {...found, isFound: !isSame} : undefined;
-		});
+		};
+		if (known === undefined || !this.#tree.covers(path) || (await findDifference(this.#tree)) !== undefined)
+			await observe(async () => findDifference(this.#tree.source));
 		return exists;
 	}
 
@@ -250,33 +229,6 @@ export class TreeScanner {
 			attributes.ctimeMs <= toWallTime(this.#options.timelines, known.timeMs) &&
 			hasSameMetadata(known, {...known, attributes})
 		);
-	}
-
-	async #readInode(path: BytePath, inode: InodeId, listed: InodeAttributes) {
-		const is = (type: number): boolean => hasType({attributes: listed}, type);
-		const canOpen = is(S_IFREG) || is(S_IFDIR);
-		const flags = O.NOFOLLOW | (canOpen ? O.RDONLY | O.NONBLOCK : O.PATH);
-		const target = is(S_IFLNK)
-			? await this.#at(getParentPath(path), DIRECTORY, async fd =>
-					readlink(procFdPath(fd, pathToBytes(getBaseName(path))), {encoding: 'buffer'}),
-				)
-			: null;
-		return this.#atInode(path, inode, flags, async (fd, statx) => {
-			const attributes = readAttributes(statx);
-			const xattrs = canOpen ? await readXattrsAt(fd) : [];
-			if (isErrno(xattrs)) return orThrow(xattrs, 'getxattr') as never;
-			const isTooLarge = attributes.size > this.#options.fileLimitBytes;
-			const readFile = async () =>
-				isTooLarge ? 'too-large' : describeContent(await readContent(fd, attributes.size));
-			return {
-				kind: 'inode',
-				inode,
-				attributes,
-				content: is(S_IFREG) ? await readFile() : EMPTY_CONTENT,
-				target: target === null ? undefined : toBytePath(target),
-				xattrs: xattrs.map(({name, value}) => [name.toString('latin1'), value.toString('latin1')] as const),
-			} satisfies InodeChange;
-		});
 	}
 }
 

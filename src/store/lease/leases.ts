@@ -12,8 +12,16 @@ import {Errno} from '../../system/posix/errno.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type Clock, retry, withTimeout} from '../../system/util/wait.ts';
 import {Announcer, type AnnouncerOptions} from './announcer.ts';
+import {type MirrorCoverage} from './coverage.ts';
 import {MirrorProof, type MirrorProofOptions} from './mirror-proof.ts';
-import {computeTreeVersion, type Scope, type WritersState} from './protocol.ts';
+import {
+	computeLayout,
+	computeTreeVersion,
+	getEffectiveScope,
+	type Scope,
+	WHOLE_TREE,
+	type WritersState,
+} from './protocol.ts';
 import {type TreeVersion} from './snapshots.ts';
 import {StaleAnnouncements, readAnnouncedPeriods} from './stale-announcements.ts';
 import {type LeaseTable} from './table.ts';
@@ -133,8 +141,7 @@ export class Leases {
 	}
 
 	/**
-	 * Reads the version of the tree from the servers, for a backup. As for a lease, the mirror can be proved only while
-	 * the connected bricks are in sync.
+	 * Reads the version of the tree from the servers, for a backup.
 	 * @returns undefined while a writer is announced.
 	 * @throws HekafsError as `Backing.call`.
 	 */
@@ -163,8 +170,8 @@ export class Leases {
 		return {
 			// While the bricks are not in sync, the version still shows the changes that were made through an overlay.
 			id: computeTreeVersion(state, syncEpoch || -1),
-			basis: `${state.scanStamp} ${syncEpoch}`,
-			prove: syncEpoch === 0 ? undefined : async () => this.#proof.prove(state, syncEpoch),
+			isInSync: syncEpoch !== 0,
+			prove: async () => this.#proof.prove(state, syncEpoch),
 		};
 	}
 
@@ -208,6 +215,21 @@ export class Leases {
 		await readJournals();
 		mirror.setBasis(scanStamp, syncEpoch);
 		return mirror.listOutdatedPaths();
+	}
+
+	/**
+	 * Finds out where the mirror has every change that is complete by now. Such a change is in a scope that is announced,
+	 * or else in the journals after that listing.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async readCoverage(): Promise<Omit<MirrorCoverage, 'directory'>> {
+		const directory = this.#getDirectory(this.#options.mount()?.generation);
+		const names = await directory.list();
+		const state = names.length === 0 ? undefined : await directory.readState();
+		const layout = state === undefined ? 0 : computeLayout(await directory.readMoveStamp(), state.scanStamp);
+		const outdated = await this.listOutdatedPaths();
+		if (outdated === undefined) return {outdated: [], unproved: [WHOLE_TREE]};
+		return {outdated, unproved: names.map(name => getEffectiveScope(name, layout))};
 	}
 
 	/** Identifies the state that `readBasis` has last read; undefined if a writer was announced then. */

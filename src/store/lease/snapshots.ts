@@ -4,48 +4,43 @@ import {once} from 'node:events';
 import {type Mirror} from '../mirror/mirror.ts';
 import {type Clock, pollUntil, retry, sleep, unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {describeError, getErrorCode, HekafsError} from '../../system/errors.ts';
-import {listChangeKeys} from '../backup/tree-copy.ts';
-import {type JournalRecord} from '../journal/format.ts';
 import {type ClusterHold} from './quiesce.ts';
 
 const RETRY_MS = 1000;
-/** The mount is read after this many holds in which the mirror was not current. */
+/** The mirror gets this many holds in which to become current, however briefly the client waits. */
 const MIRROR_ATTEMPTS = 4;
-/** After more changes than this, the client reads the whole tree again. */
-const CHANGES_MAX = 500_000;
 /** A frozen mirror gets older, so a client that is stopped or stuck must not hold it for longer than this. */
 export const FREEZE_MAX_MS = 300_000;
-
-/** How long the mirror may take to reach a version. Reading the mount instead is slower than any scan that succeeds. */
+/** How long the mirror may take to reach a version. */
 const CATCH_UP_MAX_MS = 300_000;
 
 /** A state of the tree in which no writer is announced. */
 export interface TreeVersion {
 	/** If two reads return the same value, the tree did not change between them. */
 	readonly id: bigint;
-	/** Differs between two versions if the journals may lack a change between them. */
-	readonly basis: string;
-	/** See `MirrorProof.prove`. Absent if no proof is possible now. */
-	readonly prove?: (() => Promise<boolean>) | undefined;
+	/** False during a heal, in which a journal can hide records (GLUSTER.md G27). */
+	readonly isInSync?: boolean;
+	/** See `MirrorProof.prove`. Absent with a local backend. */
+	readonly prove?: () => Promise<boolean>;
 }
 
 export interface SnapshotRequest {
 	/** How long to wait for writers that cannot be held. */
 	readonly waitMs: number;
-	/** False if the client has found the mirror unusable. */
-	readonly useMirror: boolean;
+	/** Whether the mirror needs a full scan, because the client has found a damaged record in it. */
+	readonly rescan: boolean;
 }
 
 /** Where the client reads the tree. */
 export interface TreeSnapshot {
 	/** For `Snapshots.check`. */
 	readonly id: string;
-	/** `mirror`: the frozen mirror. `filesystem`: the mount point, which writers can still change. */
+	/** `mirror`: the frozen mirror. `filesystem`: a tree that writers can still change. */
 	readonly source: 'mirror' | 'filesystem';
-	/** Why the source is not the mirror, unless the node has none or the client has refused it. */
-	readonly fallbackReason?: string | undefined;
-	/** Absolute. */
-	readonly mirrorDirectory: string;
+	/** The directory of a local backend. It replaces the mount point, in which a held request keeps its directory locked. */
+	readonly directory?: string | undefined;
+	/** Absolute. Absent if there is no usable mirror. */
+	readonly mirrorDirectory?: string | undefined;
 	/** Why the source does not show the tree at one moment, if that is so. */
 	readonly problem?: string | undefined;
 	/** Whether there is no quorum, so that the servers may have newer changes. */
@@ -56,31 +51,15 @@ export interface TreeSnapshot {
 	readonly entries: number | undefined;
 }
 
-/** What the client must do after it has read a snapshot, or the changes of the previous check. */
+/** Whether what the client has read is the tree at one moment. */
 export type SnapshotCheck =
-	/** Nothing: it has the tree as of this time, in ISO 8601. */
-	| {readonly kind: 'consistent'; readonly asOf: string}
-	/**
-	 * Read these changes (see `listChangeKeys`) at once, while the writers are held. `directory` is the private mount,
-	 * because a held request keeps its directory in the mount point locked.
-	 */
-	| {readonly kind: 'changed'; readonly changes: readonly string[]; readonly directory: string}
-	/** Read the whole mount point again. */
-	| {readonly kind: 'unknown'}
+	| {readonly kind: 'consistent'}
 	| {readonly kind: 'failed'; readonly problem: string};
 
 type SnapshotMirror = Pick<
 	Mirror,
-	'report' | 'isDiskFailing' | 'timesServed' | 'scanNowIfNeeded' | 'catchUp' | 'whileFrozen'
+	'report' | 'obstacle' | 'requestFullScan' | 'scanNowIfNeeded' | 'catchUp' | 'whileFrozen'
 >;
-
-/** Describes why the mirror cannot be proved current, however long the client waits. */
-const findObstacle = (mirror: SnapshotMirror, {prove}: TreeVersion): string | undefined => {
-	const {problem, unreadable} = mirror.report()!;
-	if (mirror.isDiskFailing) return 'its disk is failing';
-	if (problem !== null || unreadable > 0) return problem ?? 'it lacks files that could not be read';
-	return prove === undefined ? 'a config server is being healed' : undefined;
-};
 
 /** Dependencies of `Snapshots`. */
 export interface SnapshotsOptions {
@@ -90,8 +69,8 @@ export interface SnapshotsOptions {
 	readonly readVersion: () => Promise<TreeVersion | undefined>;
 	/** See `Quiescer.holdAll`. */
 	readonly holdAll: () => Promise<ClusterHold>;
-	/** Returns the private mount in use, if any. */
-	readonly mount: () => {readonly path: string; readonly generation: number} | undefined;
+	/** Returns the directory of a local backend. */
+	readonly getBacking: () => string | undefined;
 	readonly clock?: Clock;
 }
 
@@ -108,6 +87,7 @@ interface HeldVersion extends TreeVersion, ClusterHold {
 	readonly asOf: string;
 }
 
+const CONSISTENT: SnapshotCheck = {kind: 'consistent'};
 const RELEASED: SnapshotCheck = {
 	kind: 'failed',
 	problem: 'hekafsd released the snapshot, which ends after five minutes or with a reload',
@@ -123,8 +103,9 @@ class SnapshotSession {
 	readonly #client: SnapshotClient;
 	readonly #clock: Clock;
 	#held: HeldVersion | undefined;
-	/** The changes since `#held`; undefined if they are unknown. */
-	#changes: Set<string> | undefined;
+	#hasRescanned = false;
+	/** The number of holds in which the mirror has not become current. */
+	#failures = 0;
 
 	constructor(options: SnapshotsOptions, request: SnapshotRequest, client: SnapshotClient) {
 		this.#options = options;
@@ -133,17 +114,22 @@ class SnapshotSession {
 		this.#clock = options.clock ?? unrefClock;
 	}
 
-	noteChanges(keys: readonly string[] | undefined): void {
-		if (keys === undefined || (this.#changes?.size ?? 0) > CHANGES_MAX) this.#changes = undefined;
-		else for (const key of keys) this.#changes?.add(key);
-	}
-
 	async serve(): Promise<void> {
-		const mirror = this.#request.useMirror ? this.#options.mirror() : undefined;
+		const mirror = this.#options.mirror();
+		const attempt = async (): Promise<void> => {
+			if (mirror === undefined) return this.#offerBacking();
+			return mirror.report()!.serving ? this.#offerOfflineMirror(mirror) : this.#offerCurrentMirror(mirror);
+		};
+		const mayRetry = (): boolean => {
+			this.#release();
+			return !this.#client.signal.aborted;
+		};
 		try {
-			await this.#retry(async () =>
-				mirror?.report()?.serving === true ? this.#offerOfflineMirror(mirror) : this.#offerCurrent(mirror),
-			);
+			await retry(attempt, mayRetry, {
+				intervalMs: RETRY_MS,
+				timeoutMs: this.#request.waitMs,
+				clock: this.#clock,
+			});
 		} catch (error) {
 			if (getErrorCode(error) !== 'HEKAFS_BUSY') throw error;
 			await this.#offer({source: 'filesystem', problem: describeError(error)});
@@ -152,33 +138,12 @@ class SnapshotSession {
 		}
 	}
 
-	async #retry<T>(attempt: () => Promise<T>): Promise<T> {
-		const mayRetry = (): boolean => {
-			this.#release();
-			return !this.#client.signal.aborted;
-		};
-		return retry(attempt, mayRetry, {
-			intervalMs: RETRY_MS,
-			timeoutMs: this.#request.waitMs,
-			clock: this.#clock,
-		});
-	}
-
 	#release(): void {
 		this.#held?.[Symbol.dispose]();
 	}
 
-	async #readVersion(): Promise<TreeVersion | undefined> {
-		const {readVersion, mirror, mount} = this.#options;
-		const version = await readVersion();
-		// While quorum was lost, the mount point showed the mirror.
-		if (version === undefined || mirror()?.report()?.serving === true) return undefined;
-		return {...version, basis: `${version.basis} ${mirror()?.timesServed} ${mount()?.generation}`};
-	}
-
-	async #isCurrent({id, basis}: TreeVersion): Promise<boolean> {
-		const version = await this.#readVersion();
-		return version?.id === id && version.basis === basis;
+	async #isCurrent({id}: TreeVersion): Promise<boolean> {
+		return (await this.#options.readVersion())?.id === id;
 	}
 
 	/** @throws HekafsError HEKAFS_BUSY if a writer is still announced; the errors of `holdAll` and `readVersion`. */
@@ -187,10 +152,11 @@ class SnapshotSession {
 		await this.#options.readVersion();
 		const hold = await this.#options.holdAll();
 		try {
-			const version = await this.#readVersion();
+			const version = await this.#options.readVersion();
 			this.#client.signal.throwIfAborted();
 			if (version === undefined) throw new HekafsError('HEKAFS_BUSY', 'a writer has not paused');
-			if (!(await hold.readJournals())) this.#changes = undefined;
+			if (!(await hold.readJournals()))
+				throw new HekafsError('HEKAFS_BUSY', "a writer's journal has yet to be healed");
 			return (this.#held = {...version, ...hold, asOf: new Date().toISOString()});
 		} catch (error) {
 			hold[Symbol.dispose]();
@@ -198,55 +164,75 @@ class SnapshotSession {
 		}
 	}
 
-	/** Releases the writers, sends a snapshot to the client, and resolves when the client no longer needs it. */
+	/** Sends a snapshot to the client, and resolves when the client no longer needs it. */
 	async #offer(snapshot: Pick<TreeSnapshot, 'source'> & Partial<TreeSnapshot>): Promise<void> {
 		const {send, signal} = this.#client;
-		const {mirrorDirectory} = this.#options;
-		const {source, asOf = new Date().toISOString()} = snapshot;
-		this.#release();
+		const mirror = this.#options.mirror();
+		const isUsable = snapshot.source === 'mirror' || (mirror !== undefined && mirror.obstacle === undefined);
+		const mirrorDirectory = isUsable ? this.#options.mirrorDirectory : undefined;
 		if (signal.aborted) return;
 		const released = once(signal, 'abort');
-		if (source === 'mirror') this.check = async () => Promise.resolve({kind: 'consistent', asOf});
-		send({isOffline: false, entries: undefined, ...snapshot, asOf, id: this.id, mirrorDirectory});
-		await (source === 'mirror'
+		if (snapshot.source === 'mirror') this.check = async () => Promise.resolve(CONSISTENT);
+		send({
+			isOffline: false,
+			entries: undefined,
+			asOf: new Date().toISOString(),
+			...snapshot,
+			id: this.id,
+			mirrorDirectory,
+		});
+		await (snapshot.source === 'mirror'
 			? withTimeout(released, FREEZE_MAX_MS, () => undefined, this.#clock)
 			: released);
 	}
 
-	async #offerCurrent(mirror: SnapshotMirror | undefined): Promise<void> {
-		for (let attempt = 1; ; attempt++) {
-			this.#changes = new Set();
+	/** @throws HekafsError HEKAFS_BUSY if the mirror stays behind; as `#hold`. */
+	async #offerCurrentMirror(mirror: SnapshotMirror): Promise<void> {
+		while (mirror.obstacle === undefined) {
 			const held = await this.#hold();
-			const obstacle = mirror && findObstacle(mirror, held);
-			if (mirror === undefined || obstacle !== undefined) return this.#offerMount(held, obstacle);
+			if (!this.#hasRescanned && (this.#request.rescan || held.isInSync === false)) {
+				mirror.requestFullScan();
+				this.#hasRescanned = true;
+			}
 			if ((await held.prove!()) && (await this.#offerMirror(mirror, held))) return;
 			this.#release();
-			if (attempt === MIRROR_ATTEMPTS || !(await this.#catchUp(mirror, held)))
-				return this.#offerMount(held, findObstacle(mirror, held) ?? 'it has not caught up with the writers');
+			if ((await this.#catchUp(mirror)) && ++this.#failures < MIRROR_ATTEMPTS) continue;
+			// A file in split brain stays unreadable, so the holds must become rare.
+			await sleep(this.#clock, this.#failures * RETRY_MS);
+			const cause =
+				mirror.report()!.unreadable > 0
+					? 'lacks files that cannot be read'
+					: 'has not caught up with the writers';
+			throw new HekafsError('HEKAFS_BUSY', `this node's mirror ${cause}`);
 		}
+		await this.#offer({
+			source: 'filesystem',
+			problem: `this node's mirror cannot be used: ${mirror.obstacle}`,
+		});
 	}
 
 	/** @returns False if the version has changed, so that the mirror may have a part of a later change. */
 	async #offerMirror(mirror: SnapshotMirror, held: HeldVersion): Promise<boolean> {
 		return mirror.whileFrozen(async () => {
 			if (!(await this.#isCurrent(held))) return false;
+			this.#release();
 			await this.#offer({source: 'mirror', asOf: held.asOf, entries: mirror.report()?.files});
 			return true;
 		});
 	}
 
 	/** Waits for the mirror's backlog or full scan while the writers continue. Returns whether that has completed. */
-	async #catchUp(mirror: SnapshotMirror, version: TreeVersion): Promise<boolean> {
+	async #catchUp(mirror: SnapshotMirror): Promise<boolean> {
 		const {progress, signal} = this.#client;
-		const isCurrent = mirror.catchUp();
+		const isCurrent = mirror.catchUp('readable');
 		const isOver = async (): Promise<boolean> => {
 			progress("updating this node's mirror");
 			mirror.scanNowIfNeeded();
 			await sleep(this.#clock, RETRY_MS);
-			return isCurrent() || signal.aborted || findObstacle(mirror, version) !== undefined;
+			return isCurrent() || signal.aborted || mirror.obstacle !== undefined;
 		};
 		await pollUntil(isOver, {intervalMs: 0, timeoutMs: CATCH_UP_MAX_MS, clock: this.#clock});
-		return isCurrent();
+		return isCurrent() || mirror.obstacle !== undefined;
 	}
 
 	async #offerOfflineMirror(mirror: SnapshotMirror): Promise<void> {
@@ -265,23 +251,14 @@ class SnapshotSession {
 		});
 	}
 
-	async #offerMount({asOf}: HeldVersion, fallbackReason: string | undefined): Promise<void> {
-		this.check = async () => this.#checkMount();
-		await this.#offer({source: 'filesystem', fallbackReason, asOf});
-	}
-
-	async #checkMount(): Promise<SnapshotCheck> {
-		const before = this.#held!;
-		const isCurrent = await this.#isCurrent(before).catch(() => false);
-		this.#release();
-		if (isCurrent) return {kind: 'consistent', asOf: before.asOf};
-		const {basis} = await this.#retry(async () => this.#hold());
-		const [changes, directory] = [this.#changes, this.#options.mount()?.path];
-		this.#changes = new Set();
-		if (changes !== undefined && directory !== undefined && basis === before.basis)
-			return {kind: 'changed', changes: [...changes], directory};
-		this.#release();
-		return {kind: 'unknown'};
+	/** A local backend has no mirror, so the writers stay held while the client reads it. */
+	async #offerBacking(): Promise<void> {
+		const held = await this.#hold();
+		this.check = async () =>
+			(await this.#isCurrent(held))
+				? CONSISTENT
+				: {kind: 'failed', problem: 'files change faster than they can be read'};
+		await this.#offer({source: 'filesystem', directory: this.#options.getBacking(), asOf: held.asOf});
 	}
 }
 
@@ -295,8 +272,7 @@ export class Snapshots {
 	}
 
 	/**
-	 * Takes a snapshot and retains it until the client disconnects. If the mirror is unusable, the client reads the mount
-	 * point instead.
+	 * Takes a snapshot and retains it until the client disconnects.
 	 * @throws The error of `readVersion`, if the servers are unreachable after `waitMs`.
 	 */
 	async serve(request: SnapshotRequest, client: SnapshotClient): Promise<void> {
@@ -312,11 +288,5 @@ export class Snapshots {
 		} catch (error) {
 			return {kind: 'failed', problem: describeError(error)};
 		}
-	}
-
-	/** Call with the records of all nodes, and with undefined after a gap in a journal. */
-	noteRecords(records: readonly JournalRecord[] | undefined): void {
-		for (const session of this.#sessions.values())
-			for (const keys of records?.map(listChangeKeys) ?? [undefined]) session.noteChanges(keys);
 	}
 }

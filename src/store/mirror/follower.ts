@@ -57,6 +57,7 @@ export interface MirrorFollowerOptions {
 	readonly downloadSeed?: SeedDownload;
 	/** Default: full scans read the mount. */
 	readonly listings?: TreeListings;
+	/** Called at the end of each scan, so that the listener finds the new state in the mirror. */
 	readonly onDifference?: ScanOptions['onDifference'];
 	readonly beforeReplacing?: ScanOptions['beforeReplacing'];
 }
@@ -470,13 +471,14 @@ export class MirrorFollower {
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanAbortedError('lost', `${mount.root.path}: ${errnoName(root)}`);
 		const {limitBytes, isHealed, onDifference, beforeReplacing, listings} = this.#options;
+		const differences: Array<[path: BytePath, isSubtree: boolean]> = [];
 		const scan = new Scan({
 			root,
 			store: this.#store,
 			limitBytes,
 			isHealed,
 			mayHideDirectory: mount.hidden?.mayHide.bind(mount.hidden),
-			onDifference,
+			onDifference: (...difference) => differences.push(difference),
 			beforeReplacing,
 			listings,
 			known: this.#index,
@@ -498,6 +500,7 @@ export class MirrorFollower {
 			result = await use(scan);
 		} finally {
 			close(root);
+			for (const difference of differences) onDifference?.(...difference);
 			if (scan.changes > 0 && this.#mount === mount)
 				this.#update(mount, {updatedMs: Date.now(), quiet: false});
 		}

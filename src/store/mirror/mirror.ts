@@ -108,8 +108,6 @@ export class Mirror {
 	#basis: {readonly scanStamp: bigint; readonly syncEpoch: number} | undefined;
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
 	isDiskFailing = false;
-	/** How often the mirror has replaced the mount. */
-	timesServed = 0;
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
 		const {tasks} = node();
@@ -150,6 +148,11 @@ export class Mirror {
 		};
 	}
 
+	/** Why the mirror cannot become current, however long a reader waits. */
+	get obstacle(): string | undefined {
+		return this.isDiskFailing ? 'its disk is failing' : this.#follower.problem;
+	}
+
 	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
 		const {rootAttributes} = this.#follower;
@@ -163,7 +166,6 @@ export class Mirror {
 		}
 		this.#overlay.serveMirror(rootAttributes);
 		this.#follower.isServed = true;
-		this.timesServed++;
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
@@ -224,7 +226,7 @@ export class Mirror {
 		await this.#follower.exportSeed(...request);
 	}
 
-	/** Requests a full scan, because another node's journal has a gap. */
+	/** Requests a full scan, for changes that no journal may show. */
 	requestFullScan(): void {
 		this.#follower.queueRemoteChanges([{path: null}]);
 	}

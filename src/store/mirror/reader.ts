@@ -161,12 +161,6 @@ export class MirrorReader {
 		return pread(file.fd, into, offset);
 	}
 
-	/** Reads and verifies the whole content. Returns -EIO on a checksum mismatch or a read error. */
-	readAll({fd, statx, crc}: MirrorFile): Buffer | Errno {
-		const content = Buffer.allocUnsafe(getSize(statx));
-		return pread(fd, content, 0) === content.length && crc32(content) === crc ? content : EIO;
-	}
-
 	/** Whether the content matches the size and checksum in the record. */
 	isIntact({fd, statx, crc}: MirrorFile): boolean {
 		for (let length = 0, checksum = 0; ;) {

@@ -1,5 +1,4 @@
 /** Compares the tree with the state on which a transaction's changes are based. Runs behind the barrier. */
-import {open} from 'node:fs/promises';
 import {
 	assumeBytePath,
 	getBaseName,
@@ -11,20 +10,14 @@ import {
 	joinPath,
 } from '../../system/util/byte-path.ts';
 import {toScannedFile} from '../backup/scan.ts';
-import {MIRROR_TREE_NAME} from '../mirror/record.ts';
 import {isErrno} from '../../system/posix/errno.ts';
 import {lookUp} from '../mirror/source.ts';
-import {listNames, readRecordAt} from '../mirror/store.ts';
+import {listNames} from '../mirror/store.ts';
+import {MirrorTree, type ProvedMirror} from '../mirror/tree-reader.ts';
 import {METADATA_DIRECTORY} from '../lease/protocol.ts';
 import {compileExclusions} from './exclusions.ts';
 import {formatStamp, type TransactionRequest, isUnmanaged} from './manifest.ts';
-import {TransactionVolume, withDirectory, mapSettled, requireMissing} from './volume.ts';
-
-/** A mirror that has every change, except at and below the outdated paths. */
-export interface ProvedMirror {
-	readonly directory: string;
-	readonly outdated: readonly BytePath[];
-}
+import {TransactionVolume, mapSettled, requireMissing} from './volume.ts';
 
 /** The paths to look up, and the directories to list. */
 interface Comparisons {
@@ -37,26 +30,20 @@ const listChildren = async (directory: number, path: BytePath): Promise<readonly
 
 /** Drops the comparisons that succeed in the mirror, so that the cost on the servers does not depend on the tree. */
 const compareWithMirror = async (
-	{directory, outdated: list}: ProvedMirror,
+	{directory, covers}: ProvedMirror,
 	expected: ReadonlyMap<BytePath, string>,
 	{paths, listings}: Comparisons,
 ): Promise<void> => {
-	const [outdated, parents] = [new Set(list), new Set(list.map(getParentPath))];
-	const isCurrent = (path: BytePath): boolean =>
-		![path, ...listAncestors(path)].some(each => outdated.has(each));
-	await using tree = await open(`${directory}/${MIRROR_TREE_NAME}`);
-	await mapSettled([...paths].filter(isCurrent), async path => {
-		const record = await readRecordAt(tree.fd, path);
-		if (record !== undefined && formatStamp(toScannedFile(record.statx)) === expected.get(path))
-			paths.delete(path);
+	const mirror = new MirrorTree(directory);
+	await mapSettled([...listings], async path => {
+		const listing = await mirror.list(path);
+		if (listing === null) return;
+		const children = [...listing.entries].map(([name, entry]) => [joinPath(path, name), entry] as const);
+		for (const [child, entry] of children)
+			if (!isErrno(entry) && covers(child) && formatStamp(toScannedFile(entry.statx)) === expected.get(child))
+				paths.delete(child);
+		if (covers(path) && children.every(([child]) => expected.has(child))) listings.delete(path);
 	});
-	await mapSettled(
-		[...listings].filter(path => isCurrent(path) && !parents.has(path)),
-		async path => {
-			const children = await withDirectory(tree.fd, path, async fd => listChildren(fd, path));
-			if (children?.every(each => expected.has(each)) === true) listings.delete(path);
-		},
-	);
 };
 
 /**

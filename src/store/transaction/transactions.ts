@@ -18,6 +18,7 @@ import {readFreeBytes} from '../history/space.ts';
 import {encodeRecord, type JournalRecord, type FileState, type TransactionNote} from '../journal/format.ts';
 import {Journal} from '../journal/journal.ts';
 import {isRetryable, type JournalOverlay} from '../journal/ports.ts';
+import {compileCoverage} from '../lease/coverage.ts';
 import {Leases} from '../lease/leases.ts';
 import {LeaseTable} from '../lease/table.ts';
 import {countLinks} from '../mirror/record.ts';
@@ -231,7 +232,7 @@ export class Transactions {
 		await this.#barriers.add(transaction.id, request, signal);
 		const {changed, found} = await compareTree(this.#volume, request, async () => {
 			const outdated = await leases()?.listOutdatedPaths();
-			return outdated && {directory: mirrorDirectory, outdated};
+			return outdated && compileCoverage({directory: mirrorDirectory, outdated, unproved: []});
 		});
 		await node.ports.atStep?.('commit:compared');
 		signal.throwIfAborted();

@@ -62,12 +62,8 @@ export class ResolvedPath implements Disposable {
 		);
 		if (this.#directory < 0)
 			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
-		this.full = this.siblingPath(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
-	}
-
-	/** Returns the full path of another name in the same directory. */
-	siblingPath(name: Uint8Array | string): Buffer {
-		return procFdPath(this.#directory, Buffer.from(name));
+		const name = path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1);
+		this.full = procFdPath(this.#directory, Buffer.from(name));
 	}
 
 	[Symbol.dispose](): void {

@@ -3,7 +3,6 @@
  * Paths are relative to one descriptor of the root, so a lost mount never exposes the directory underneath. Failures
  * are thrown as Node system errors.
  */
-import {createHash} from 'node:crypto';
 import {randomBytes} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
@@ -42,7 +41,7 @@ import {
 	withDescriptor,
 	writeNew,
 } from './files.ts';
-import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
+import {readCtimeMs, ReadCache} from './read-cache.ts';
 import {completeSetAside, removeViaRename} from './set-aside.ts';
 import {type TailPosition, TailReader} from './tails.ts';
 import {realClock} from '../util/wait.ts';
@@ -77,8 +76,6 @@ export interface BackingDirent {
 	readonly mode: number;
 	/** In bytes. */
 	readonly size: number;
-	/** Changes whenever the attributes change. For a directory, changes to its entries do not count. */
-	readonly stamp: string;
 	/** The ctime, in ms since the epoch. */
 	readonly changedMs: number;
 }
@@ -458,33 +455,12 @@ export class BackingDirectory {
 		);
 	}
 
-	/**
-	 * Returns the target of a symbolic link, one character per byte; null if it does not exist. Follows no links.
-	 * @throws EINVAL if the file is not a link.
-	 */
-	async readlink(path: Uint8Array): Promise<string | null> {
-		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
-			orNull(fs.readlink(procFdPath(fd, Buffer.from(splitPath(path).at(-1) ?? DOT)), 'latin1')),
-		);
-	}
-
-	/**
-	 * Returns a file's SHA-256 in base64; null if it does not exist or has fewer bytes than `size`. Follows no symbolic links.
-	 * @throws As `read`, with `size` as the limit.
-	 */
-	async digest(path: Uint8Array, size: number): Promise<string | null> {
-		const content = await this.#beneath(path, READING, async fd =>
-			readToEnd(fd, size, Buffer.from(path).toString()),
-		);
-		return content?.length === size ? createHash('sha256').update(content).digest('base64') : null;
-	}
-
 	async #describeEntry(directory: number, name: Uint8Array): Promise<BackingDirent | null> {
 		const state = await this.#statEntry(directory, name);
 		if (state === null) return null;
 		const {ino, mode, size} = state;
-		const [stamp, changedMs] = [makeChangeStamp(this.#attributes, state), readCtimeMs(this.#attributes)];
-		return {name, ino, mode, size, isDirectory: (mode & S_IFMT) === S_IFDIR, stamp, changedMs};
+		const changedMs = readCtimeMs(this.#attributes);
+		return {name, ino, mode, size, isDirectory: (mode & S_IFMT) === S_IFDIR, changedMs};
 	}
 
 	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */

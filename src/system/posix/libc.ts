@@ -68,6 +68,10 @@ export const checkedStatus = (result: Int64): 0 | Errno =>
 
 /** The arguments of pooled calls in progress, retained against garbage collection. */
 const pendingArguments = new Set<unknown>();
+let usesPool = true;
+
+/** Makes all later pooled calls block this thread, which is several times faster. For a program that serves no requests. */
+export const bypassPool = (): void => void (usesPool = false);
 
 /**
  * Binds a C prototype to run in libuv's thread pool.
@@ -79,6 +83,7 @@ export const bindPooled = <A extends readonly unknown[], R extends number = numb
 ): ((...args: A) => Promise<R>) => {
 	const func = library.func(prototype);
 	return async (...args) => {
+		if (!usesPool) return checked(func(...args) as Int64) as R;
 		// koffi passes the addresses of buffers and does not keep them from being collected.
 		pendingArguments.add(args);
 		try {

@@ -37,6 +37,7 @@ const loadPlugins = async (t: ExecutionContext) => {
 		// The cast is safe: no background job runs.
 		node: {ports: realClock, tasks: {run: () => ({wake: () => undefined, stop: () => undefined})}} as never,
 		barriers: {isBarred: async () => Promise.resolve(false)},
+		proveMirror: async () => Promise.resolve(undefined),
 		peers: {list: () => [], ask: async () => Promise.resolve(null)},
 		changed: () => undefined,
 		log: text => logged.push(text),

@@ -61,7 +61,7 @@ const plan = async (
 	const local = await scanSource(join(cwd, 'src'), path, signal, isExcluded);
 	const current = await scanTarget(root, path, signal, isExcluded);
 	using copies = new UnpackDirectory(cwd);
-	const {changes, proposed} = planApply({...local, listed}, {root, current}, flags, copies, signal);
+	const {changes, proposed} = await planApply({...local, listed}, {root, current}, flags, copies, signal);
 	return changes.map(each => `${each.what} ${each.path} ${proposed.get(each.path)?.mode.toString(8) ?? '-'}`);
 };
 

@@ -11,7 +11,6 @@ const entry = (name: string, changedMs: number, isDirectory = false): BackingDir
 	name: Buffer.from(name),
 	ino: `ino of ${name}`,
 	isDirectory,
-	stamp: '',
 	mode: 0,
 	size: 0,
 	changedMs,

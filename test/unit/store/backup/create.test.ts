@@ -9,12 +9,13 @@ import {
 	type CreateBackupOptions,
 	type WrittenBackup,
 } from '../../../../src/store/backup/create.ts';
-import {readMirror, readMount, type TreeEntry} from '../../../../src/store/backup/read-tree.ts';
+import {readDirectory, readMirror, readTree} from '../../../../src/store/backup/read-tree.ts';
+import {DirectoryReader, ProvedTree, type TreeEntry} from '../../../../src/store/mirror/tree-reader.ts';
 import {describeError} from '../../../../src/system/errors.ts';
-import {type FileRecord} from '../../../../src/store/mirror/record.ts';
+import {type FileRecord, RECORD_XATTR} from '../../../../src/store/mirror/record.ts';
 import {readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
-import {fsetxattr} from '../../../../src/system/posix/xattr.ts';
+import {fsetxattr, lsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 import {describeInstallation} from '../../../../src/system/packages.ts';
 
@@ -28,6 +29,14 @@ const beside = ({tree}: ScratchMirror, name: string): string => path.join(path.d
 const listArchives = (mirror: ScratchMirror): string[] =>
 	fs.readdirSync(beside(mirror, '')).filter(name => name.includes('.tar'));
 
+/** Reads a tree as `hfs_config backup` does. */
+const readSnapshot = ({tree, directory}: ScratchMirror, isFrozen: boolean): AsyncGenerator<TreeEntry> =>
+	readTree(new ProvedTree(new DirectoryReader(tree, fail), {directory, covers: () => isFrozen}), {
+		onChanged: fail,
+		isFrozen,
+		verifies: true,
+	});
+
 const backUp = async (
 	mirror: ScratchMirror,
 	name: string,
@@ -35,7 +44,7 @@ const backUp = async (
 ): Promise<WrittenBackup> =>
 	createBackup({
 		file: beside(mirror, name),
-		tree: readMount(mirror.tree, mirror.directory, fail),
+		tree: readSnapshot(mirror, false),
 		confirm: async () => Promise.resolve(),
 		signal: new AbortController().signal,
 		progress: () => undefined,
@@ -55,7 +64,7 @@ const changeRecord = async (
 const FILL = String.raw`long=$(printf '%090d/%0200d' 1 2); odd=$(printf 'z\374 \n=')
 mkdir -m 2775 tenants && mkdir "$(dirname "$long")" empty && mkfifo pipe
 for name in tenants/key read-only "$long" "$odd" "$long$odd"; do printf %0700d 1 >"$name"; done
-printf %0512d 1 >block && : >nothing && head -c 700000 /dev/urandom >large
+printf %0512d 1 >block && : >nothing && head -c 2700000 /dev/urandom >large
 ln -s key tenants/link && ln -s "$long" far && ln tenants/key second && ln "$long" third
 chmod 600 tenants/key && chmod 4770 "$long" && chmod 444 read-only
 touch -d '1960-01-01 00:00:00.25' block && touch -d 2001-02-03 nothing
@@ -93,11 +102,12 @@ test('GNU tar extracts the original tree from a backup of the mirror and of the 
 	await mirror.scan();
 	const sources = {
 		mirror: readMirror(mirror.directory, fail),
-		mount: readMount(mirror.tree, undefined, fail),
+		mount: readDirectory(mirror.tree, fail),
+		frozen: readSnapshot(mirror, true),
 	};
 	for (const [name, tree] of Object.entries(sources)) {
 		const {file, ...written} = await backUp(mirror, `${name}.tar`, {tree});
-		t.like(written, {entries: 16, bytes: 5 * 700 + 512 + 700_000, leftOut: ['pipe']});
+		t.like(written, {entries: 16, bytes: 5 * 700 + 512 + 2_700_000, leftOut: ['pipe']});
 		const out = beside(mirror, `from-${name}`);
 		fs.mkdirSync(out);
 		execFileSync('tar', ['-C', out, '--xattrs', '--warning=no-timestamp', '-xpf', file]);
@@ -116,20 +126,36 @@ test('reports damaged content and missing extended attributes in the mirror, and
 	});
 	t.deepEqual(listArchives(mirror), []);
 	const problems: string[] = [];
-	const entries = [...readMirror(mirror.directory, problem => problems.push(problem))];
-	t.deepEqual(
-		entries.map(entry => entry.path),
-		['', 'b', 'c'],
-	);
+	const paths: string[] = [];
+	for await (const entry of readMirror(mirror.directory, problem => problems.push(problem)))
+		paths.push(entry.path);
+	t.deepEqual(paths, ['', 'b', 'c']);
 	t.deepEqual(problems, ['"a" is damaged', 'the extended attributes of "b" are missing']);
+});
+
+test('takes what a frozen mirror lacks from the mount, but only in the same version', async t => {
+	const mirror = new ScratchMirror(t);
+	for (const name of ['a', 'b', 'c']) mirror.write(name, 'right');
+	await mirror.scan();
+	fs.writeFileSync(mirror.onDisk('a'), 'wrong');
+	await changeRecord(mirror, 'b', {xattrs: undefined});
+	mirror.write('c', 'later content');
+	const {file} = await backUp(mirror, 'all.tar', {tree: readSnapshot(mirror, true)});
+	t.is(execFileSync('tar', ['-xOf', file], {encoding: 'utf8'}), 'right'.repeat(3));
+	t.is(lsetxattr(cstring(mirror.onDisk('c')), RECORD_XATTR, Buffer.from('damaged')), 0);
+	await t.throwsAsync(backUp(mirror, 'no-record.tar', {tree: readSnapshot(mirror, true)}), {message: 'c'});
+	mirror.write('a', 'later content');
+	await t.throwsAsync(backUp(mirror, 'later.tar', {tree: readSnapshot(mirror, true)}), {message: 'a'});
 });
 
 test('reports the files that change or vanish while the mount is read, and keeps the archive valid', async t => {
 	const mirror = new ScratchMirror(t);
 	for (const name of ['a', 'b', 'c']) mirror.write(name, 'content');
+	const size = 3 << 20;
+	fs.truncateSync(mirror.at('a'), size);
 	const changed = new Set<string>();
 	async function* changeMeanwhile(): AsyncGenerator<TreeEntry> {
-		for await (const entry of readMount(mirror.tree, undefined, each => changed.add(each))) {
+		for await (const entry of readDirectory(mirror.tree, each => changed.add(each))) {
 			if (entry.path === 'a') {
 				fs.truncateSync(mirror.at('a'), 3);
 				fs.rmSync(mirror.at('b'));
@@ -139,7 +165,10 @@ test('reports the files that change or vanish while the mount is read, and keeps
 	}
 	const {file} = await backUp(mirror, 'all.tar', {tree: changeMeanwhile()});
 	t.deepEqual([...changed], ['a', 'b']);
-	t.is(execFileSync('tar', ['-xOf', file], {encoding: 'utf8'}), 'con\0\0\0\0content');
+	t.true(
+		execFileSync('tar', ['-xOf', file], {encoding: 'utf8', maxBuffer: 2 * size}) ===
+			`${'content'.padEnd(size, '\0')}content`,
+	);
 });
 
 test("refuses content that contradicts the mirror's checksum of the same version, but not of an older one", async t => {

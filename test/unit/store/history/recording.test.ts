@@ -34,26 +34,26 @@ import {
 	type HistoryWriterOptions,
 	measureChange,
 } from '../../../../src/store/history/writer.ts';
+import {type ProvedMirror} from '../../../../src/store/mirror/tree-reader.ts';
 import {createGateBuffer, Gate} from '../../../../src/membership/gate.ts';
 import {type Generation} from '../../../../src/membership/ids.ts';
-import {STATX} from '../../../../src/system/posix/statx.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {monotonicMs} from '../../../../src/system/util/steady-clock.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {entry, file, listTree} from '../../../support/history-events.ts';
+import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 import {createStoreNode} from '../../../support/store-node.ts';
 
 const [A, B] = ['a'.repeat(36), 'b'.repeat(36)];
 const MIB = 1 << 20;
 const WAIT = {intervalMs: 20, timeoutMs: 30_000};
 
-const createVolume = (t: ExecutionContext) => {
-	const root = mkdtempSync(join(tmpdir(), 'hekafs-history-'));
+const createVolume = (t: ExecutionContext, root = mkdtempSync(join(tmpdir(), 'hekafs-history-'))) => {
 	const backing = openBacking({root});
 	t.teardown(async () => {
 		await backing[Symbol.asyncDispose]();
-		rmSync(root, {recursive: true});
+		rmSync(root, {recursive: true, force: true});
 	});
 	mkdirSync(join(root, HISTORY_DIRECTORY), {recursive: true});
 	const listFiles = (): string[] => readdirSync(join(root, HISTORY_DIRECTORY));
@@ -71,6 +71,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		announced: [] as AnnouncedPeriod[],
 		/** The reply of other writers to a flush. */
 		writerStartedMs: undefined as number | undefined,
+		mirror: undefined as ProvedMirror | undefined,
 		capacityBytes: Infinity,
 		problems: [] as string[],
 		wrap: (backing: Backing) => backing,
@@ -100,6 +101,7 @@ const setUp = (t: ExecutionContext, limitBytes = 64 * MIB, volume = createVolume
 		isAnnounced: () => state.isAnnounced(),
 		isServer: () => true,
 		onPurges: async () => Promise.resolve(),
+		proveMirror: async () => Promise.resolve(state.mirror),
 		isUp: uuid => uuid === A,
 		getHandles: () => undefined,
 		getLineageId: () => state.volume.root,
@@ -315,13 +317,12 @@ test('begins despite an unreadable file, which is inexact until a scan reads it'
 	const {state, history, load, write, listNow} = setUp(t);
 	write('good', 'one');
 	write('split', 'two');
-	const {ino} = statSync(join(state.volume.root, 'split'));
 	state.wrap = backing => ({
 		...backing,
 		async call(name, args, options) {
 			const result = await backing.call(name, args, options);
-			// The lookup of a name returns a `struct statx`.
-			if (name === 'withRoot' && Buffer.isBuffer(result) && Number(result.readBigUInt64LE(STATX.ino)) === ino)
+			// `DirectoryReader.read` returns the path.
+			if (name === 'withRoot' && (result as {readonly path?: string} | null)?.path === 'split')
 				throw new Error('EIO');
 			return result;
 		},
@@ -335,6 +336,21 @@ test('begins despite an unreadable file, which is inexact until a scan reads it'
 	state.wrap = backing => backing;
 	await history.scan(assumeBytePath('good'), 0);
 	t.deepEqual(await listNow(), ['good=one', 'split=two']);
+});
+
+test('a scan compares with the mirror, and takes only the differences from the servers', async t => {
+	const scratch = new ScratchMirror(t);
+	const {state, history, load, write, listNow} = setUp(t, undefined, createVolume(t, scratch.tree));
+	for (const name of ['changed', 'same']) write(name, 'one');
+	await history.scan('', 0);
+	write('changed', 'mirrored');
+	await scratch.scan();
+	state.mirror = {directory: scratch.directory, covers: () => true};
+	write('changed', 'after the proof');
+	write('same', 'after the proof');
+	await history.scan('', 0);
+	t.deepEqual(await listNow(), ['changed=after the proof', 'same=one']);
+	t.is(listPathVersions(await load(), assumeBytePath('changed')).length, 2);
 });
 
 test('applies the events that another node writes after a checkpoint', async t => {

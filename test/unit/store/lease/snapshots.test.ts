@@ -22,13 +22,15 @@ const REPORT: NonNullable<StatusReport['mirror']> = {
 	largest: [],
 };
 
-const setUp = (report: Partial<typeof REPORT> = {}) => {
+const setUp = (report: Partial<typeof REPORT> = {}, hasMirror = true) => {
 	const clock = new FakeClock();
 	const client = new AbortController();
 	const state = {
 		/** Undefined while a writer is announced. */
 		version: 1n as bigint | undefined,
-		basis: '',
+		holds: 0,
+		fullScans: 0,
+		areJournalsComplete: true,
 		isHeld: false,
 		/** Whether a writer is announced except during a hold. */
 		isBusy: false,
@@ -39,10 +41,10 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 		onProof: (): boolean => true,
 	};
 	const mirror = {
-		isDiskFailing: false,
-		timesServed: 0,
+		obstacle: undefined as string | undefined,
+		requestFullScan: () => void (state.fullScans += 1),
 		scanNowIfNeeded: () => void (state.scanStartMs ??= clock.now()),
-		catchUp: () => () => state.onProof(),
+		catchUp: () => () => (report.unreadable ?? 0) > 0 || state.onProof(),
 		report: () => ({...REPORT, ...report}),
 		async whileFrozen<T>(use: () => Promise<T>) {
 			state.isFrozen = true;
@@ -52,26 +54,26 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 	const snapshots = new Snapshots({
 		clock,
 		mirrorDirectory: '/mirror',
-		mirror: () => mirror,
-		mount: () => ({path: '/private', generation: 1}),
+		mirror: () => (hasMirror ? mirror : undefined),
+		getBacking: () => '/backing',
 		async holdAll() {
 			await sleep(clock, 1);
 			state.isHeld = true;
+			state.holds++;
 			return {
 				[Symbol.dispose]: () => void (state.isHeld = false),
-				readJournals: async () => Promise.resolve(true),
+				readJournals: async () => Promise.resolve(state.areJournalsComplete),
 			};
 		},
 		async readVersion() {
 			await sleep(clock, 1);
-			const {version: id, basis} = state;
+			const {version: id} = state;
 			if (id === undefined || (state.isBusy && !state.isHeld)) return undefined;
-			if (!state.isHealed) return {id, basis};
 			const prove = async (): Promise<boolean> => {
 				state.proved.push(id);
 				return state.onProof() || sleep(clock, 1000).then(() => false);
 			};
-			return {id, basis, prove};
+			return {id, isInSync: state.isHealed, prove};
 		},
 	});
 	const settle = async <T>(work: Promise<T>): Promise<T> => clock.settled(work, 2 * FREEZE_MAX_MS);
@@ -80,19 +82,14 @@ const setUp = (report: Partial<typeof REPORT> = {}) => {
 		mirror,
 		clock,
 		client,
-		take: async (useMirror = true) =>
+		take: async (rescan = false, waitMs = WAIT_MS) =>
 			settle(
 				new Promise<TreeSnapshot>(
 					send =>
-						void snapshots.serve(
-							{waitMs: WAIT_MS, useMirror},
-							{send, progress: () => undefined, signal: client.signal},
-						),
+						void snapshots.serve({waitMs, rescan}, {send, progress: () => undefined, signal: client.signal}),
 				),
 			),
 		isUnchanged: async ({id}: TreeSnapshot) => (await settle(snapshots.check(id))).kind === 'consistent',
-		check: async ({id}: TreeSnapshot) => settle(snapshots.check(id)),
-		snapshots,
 		pass: async (ms: number) => settle(sleep(clock, ms)),
 	};
 };
@@ -134,33 +131,47 @@ test('releases the mirror of a client that is stuck, and reports its snapshot as
 	t.false(await isUnchanged(snapshot));
 });
 
-test('offers the mount if the mirror is unusable or stays behind, until the tree changes', async t => {
-	for (const [report, useMirror, isProved] of [
-		[{problem: 'too large'}, true, true],
-		[{unreadable: 1}, true, true],
-		[{}, false, true],
-		[{}, true, false],
+test('says at once that the mirror is unusable, and holds no writer', async t => {
+	const {state, mirror, take} = setUp();
+	mirror.obstacle = 'its disk is failing';
+	t.like(await take(), {
+		source: 'filesystem',
+		mirrorDirectory: undefined,
+		problem: "this node's mirror cannot be used: its disk is failing",
+	});
+	t.is(state.holds, 0);
+});
+
+test('waits for files that the mirror cannot read, and holds the writers less and less often', async t => {
+	const {state, take} = setUp({unreadable: 1});
+	state.onProof = () => false;
+	t.like(await take(false, 120_000), {
+		source: 'filesystem',
+		problem: "this node's mirror lacks files that cannot be read",
+	});
+	t.true(state.holds < 20, `${state.holds} holds`);
+	state.onProof = () => true;
+	t.like(await take(), {source: 'mirror', problem: undefined});
+});
+
+test('scans the mirror once during a heal, and if the client has found it damaged', async t => {
+	for (const [isHealed, rescan, fullScans] of [
+		[true, false, 0],
+		[false, false, 1],
+		[true, true, 1],
 	] as const) {
-		const {state, clock, take, isUnchanged} = setUp(report);
-		state.onProof = () => isProved;
-		const startMs = clock.now();
-		const snapshot = await take(useMirror);
-		t.is(clock.now() - startMs < WAIT_MS, isProved);
-		t.like(snapshot, {source: 'filesystem', problem: undefined});
-		t.true(await isUnchanged(snapshot));
-		state.version = 2n;
-		t.false(await isUnchanged(snapshot));
+		const {state, take} = setUp();
+		state.isHealed = isHealed;
+		state.onProof = () => state.proved.length > 1 || !state.isHeld;
+		t.like(await take(rescan), {source: 'mirror', problem: undefined});
+		t.is(state.fullScans, fullScans);
 	}
 });
 
-test('offers the mount during a heal, and a loss of quorum breaks that snapshot', async t => {
-	const {state, mirror, take, isUnchanged} = setUp();
-	state.isHealed = false;
-	const snapshot = await take();
-	t.like(snapshot, {source: 'filesystem', fallbackReason: 'a config server is being healed'});
-	t.true(await isUnchanged(snapshot));
-	mirror.timesServed++;
-	t.false(await isUnchanged(snapshot));
+test("takes no snapshot while a heal hides a writer's records", async t => {
+	const {state, take} = setUp();
+	state.areJournalsComplete = false;
+	t.like(await take(), {source: 'filesystem', problem: "a writer's journal has yet to be healed"});
 });
 
 test('marks a snapshot as inconsistent if a writer cannot be held', async t => {
@@ -184,23 +195,21 @@ test('without quorum, offers the mirror as of its last scan or change', async t 
 	}
 });
 
-test('holds writers that never pause, but not while the client reads the whole tree', async t => {
-	for (const useMirror of [true, false]) {
-		const {state, take} = setUp();
-		state.isBusy = true;
-		t.like(await take(useMirror), {source: useMirror ? 'mirror' : 'filesystem', problem: undefined});
-		t.false(state.isHeld);
-	}
+test('holds writers that never pause, but not while the client reads the mirror', async t => {
+	const {state, take} = setUp();
+	state.isBusy = true;
+	t.like(await take(), {source: 'mirror', problem: undefined});
+	t.false(state.isHeld);
 });
 
-test('holds the writers while the client reads the changes, unless the journals may lack some', async t => {
-	const {state, snapshots, take, check} = setUp();
-	state.isBusy = true;
-	const snapshot = await take(false);
-	for (const loseChanges of [() => snapshots.noteRecords(undefined), () => (state.basis = 'healed')]) {
-		loseChanges();
-		t.deepEqual([await check(snapshot), state.isHeld], [{kind: 'unknown'}, false]);
-	}
-	t.like([await check(snapshot), state.isHeld], [{kind: 'changed', directory: '/private'}, true]);
-	t.like([await check(snapshot), state.isHeld], [{kind: 'consistent'}, false]);
+test('holds the writers while the client reads a local backend, and notices a change after the hold', async t => {
+	const {state, client, take, isUnchanged, pass} = setUp({}, false);
+	const snapshot = await take();
+	t.like(snapshot, {source: 'filesystem', directory: '/backing', problem: undefined});
+	t.deepEqual([await isUnchanged(snapshot), state.isHeld], [true, true]);
+	state.version = 2n;
+	t.false(await isUnchanged(snapshot));
+	client.abort();
+	await pass(1);
+	t.false(state.isHeld);
 });

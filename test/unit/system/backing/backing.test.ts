@@ -1,5 +1,4 @@
 import {
-	chmod,
 	link,
 	lstat,
 	mkdir,
@@ -11,7 +10,6 @@ import {
 	rm,
 	stat,
 	symlink,
-	utimes,
 	writeFile,
 } from 'node:fs/promises';
 import {execFileSync, spawn} from 'node:child_process';
@@ -114,7 +112,7 @@ test('rejects paths that escape from the root', async t => {
 		);
 });
 
-test('lists entries with stamps that reflect any change except one inside a subdirectory', async t => {
+test('lists entries with their types, and follows no symbolic link', async t => {
 	const {root, backing} = await setUp(t);
 	await mkdir(join(root, 'd'));
 	await writeFile(join(root, 'd/a'), 'one');
@@ -122,7 +120,7 @@ test('lists entries with stamps that reflect any change except one inside a subd
 	await mkdir(join(root, 'd/sub'));
 	const odd = Buffer.from([0x66, 0xff]);
 	await writeFile(Buffer.concat([Buffer.from(`${root}/d/`), odd]), '');
-	const list = async (path = 'd'): Promise<Map<string, {isDirectory: boolean; stamp: string}>> => {
+	const list = async (path = 'd'): Promise<Map<string, {isDirectory: boolean}>> => {
 		const found = await listEntries(backing, Buffer.from(path), T);
 		return new Map((found ?? []).map(({name, ...entry}) => [Buffer.from(name).toString('latin1'), entry]));
 	};
@@ -134,23 +132,6 @@ test('lists entries with stamps that reflect any change except one inside a subd
 	);
 	t.deepEqual([...(await list('')).keys()], ['d']);
 	t.deepEqual(await list(), before);
-	const {atime, mtime} = await stat(join(root, 'd/a'));
-	const changesStamp = async (name: string, change: () => Promise<unknown>): Promise<boolean> => {
-		const stamp = (await list()).get(name)?.stamp;
-		// Timestamps have the granularity of the kernel's clock.
-		await delay(20);
-		await change();
-		return (await list()).get(name)?.stamp !== stamp;
-	};
-	t.true(await changesStamp('a', async () => writeFile(join(root, 'd/a'), 'two')));
-	t.true(
-		await changesStamp('a', async () => utimes(join(root, 'd/a'), atime, mtime)),
-		'even back to the old times',
-	);
-	t.true(await changesStamp('a', async () => chmod(join(root, 'd/a'), 0o600)));
-	t.false(await changesStamp('a', async () => readFile(join(root, 'd/a'))));
-	t.false(await changesStamp('sub', async () => writeFile(join(root, 'd/sub/x'), '')));
-	t.true(await changesStamp('sub', async () => chmod(join(root, 'd/sub'), 0o700)));
 	for (const path of ['no', 'd/a', 'd/l', 'd/l/x'])
 		t.is(await listEntries(backing, Buffer.from(path), T), null);
 	await t.throwsAsync(listEntries(backing, Buffer.from('../x'), T));
