@@ -13,6 +13,7 @@ import {assembleRepair, type RepairParts} from '../repair/assemble.ts';
 import {Store} from '../store/assemble.ts';
 import {getRetiredDirectory, getMirrorDirectory} from '../store/directories.ts';
 import {type JournalRecord} from '../store/journal/format.ts';
+import {DirectoryReader} from '../store/mirror/tree-reader.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {GlusterPorts} from '../heal/gluster-ports.ts';
 import {type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
@@ -133,6 +134,7 @@ export class Components {
 			overlay: getOverlay,
 			pollJournals: async () => store.journal.pollFast(),
 			files: () => store.journal.files,
+			tree: () => node.current && new DirectoryReader(node.current.backingFor('journal')),
 			log,
 		});
 		const lower = {...given, ...controlPlane, discovery, gluster, client, node, store};

@@ -1,5 +1,5 @@
 /** In-memory journal files with fault injection, and builders for records. */
-import {type BackingDirent, type TimeStamps} from '../../src/system/backing/directory.ts';
+import {type TimeStamps} from '../../src/system/backing/directory.ts';
 import {type TailPosition} from '../../src/system/backing/tails.ts';
 import {type JournalFiles} from '../../src/store/journal/ports.ts';
 import {type FileState, type JournalRecord} from '../../src/store/journal/format.ts';
@@ -9,8 +9,6 @@ export class MemoryJournal implements JournalFiles {
 	readonly files = new Map<string, Buffer>();
 	readonly directories = new Set<string>();
 	readonly states_ = new Map<string, FileState>();
-	/** Last change time by path; 0 if absent. */
-	readonly changedMs = new Map<string, number>();
 	/** Number of `readAt` calls. */
 	readCount = 0;
 	#times = {atime: '0', mtime: '0'};
@@ -86,24 +84,6 @@ export class MemoryJournal implements JournalFiles {
 		if (content !== null && content.length > maxBytes)
 			throw new Error(`longer than ${maxBytes} bytes: ${path}`);
 		return Promise.resolve(content);
-	}
-
-	async entries(path: Uint8Array): Promise<readonly BackingDirent[] | null> {
-		const start = `${Buffer.from(path).toString()}/`;
-		const below = [...this.files.keys()]
-			.filter(each => each.startsWith(start))
-			.map(each => each.slice(start.length));
-		const names = new Map(below.map(each => [each.split('/', 1)[0]!, each.includes('/')]));
-		return Promise.resolve(
-			[...names].map(([name, isDirectory]) => ({
-				name: Buffer.from(name),
-				ino: this.states_.get(`${start}${name}`)?.ino ?? '',
-				isDirectory,
-				mode: 0,
-				size: 0,
-				changedMs: this.changedMs.get(`${start}${name}`) ?? 0,
-			})),
-		);
 	}
 
 	async states(paths: readonly string[]): Promise<ReadonlyArray<FileState | null>> {

@@ -10,9 +10,11 @@ import {
 	getBaseName,
 	getParentPath,
 	joinPath,
-	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
+import {listIntact, type TreeReader} from '../../store/mirror/tree-reader.ts';
+import {readCtimeMs} from '../../system/backing/read-cache.ts';
+import {decodeStatx, getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {times} from '../../system/times.ts';
 import {type CoalescingClock} from '../../system/util/coalescing-clock.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
@@ -52,19 +54,19 @@ const createVanishEvent = (path: BytePath, watched: WatchedFile | undefined): Re
  * @throws If the directory cannot be read.
  */
 export const inferMissedEvents = async (
-	files: Pick<JournalFiles, 'entries'>,
+	tree: Pick<TreeReader, 'list'>,
 	directory: BytePath,
 	known: ReadonlyMap<BytePath, WatchedFile | undefined>,
 	sinceMs: number,
 ): Promise<readonly ReplayEvent[]> => {
-	const entries = await files.entries(pathToBytes(directory));
+	const entries = await listIntact(tree, directory);
 	if (entries === null) return [];
 	const present = new Set<BytePath>();
-	const events = entries.flatMap(({name: bytes, ino, isDirectory, changedMs}): readonly ReplayEvent[] => {
-		const name = toBytePath(bytes);
+	const events = entries.flatMap(([name, {statx}]): readonly ReplayEvent[] => {
+		const [{ino}, isDirectory] = [decodeStatx(statx), getFileType(statx) === S_IFDIR];
 		const path = joinPath(directory, name);
 		present.add(name);
-		if (path === METADATA_DIRECTORY || changedMs < sinceMs - CLOCK_SKEW_MS) return [];
+		if (path === METADATA_DIRECTORY || readCtimeMs(statx) < sinceMs - CLOCK_SKEW_MS) return [];
 		const watched = known.get(name);
 		// A watch on the old inode would receive no events for the new one.
 		const isReplaced = watched !== undefined && watched.ino !== ino;
@@ -157,6 +159,7 @@ export interface InotifyReplayOptions {
 	readonly pollJournals: () => Promise<boolean>;
 	/** Returns read access to the tree; undefined while it is unavailable. */
 	readonly files: () => JournalFiles | undefined;
+	readonly tree: () => Pick<TreeReader, 'list'> | undefined;
 	readonly log: (text: string) => void;
 }
 
@@ -406,8 +409,8 @@ export class InotifyReplay {
 
 	/** Queues events for each watched file that may have changed during a gap. */
 	async #queueMissedEvents(overlay: ReplayOverlay, missingSinceMs: number): Promise<void> {
-		const files = this.#options.files();
-		if (files === undefined) return;
+		const tree = this.#options.tree();
+		if (tree === undefined) return;
 		const paths = [...this.#paths.keys()];
 		const sinceMs = this.#clock.now();
 		// Queue nothing until all directories are listed; after a retryable error the next tick starts over.
@@ -421,7 +424,7 @@ export class InotifyReplay {
 				...watched.map(path => [getBaseName(path), overlay.getBackingFile(this.#paths.get(path)!)] as const),
 			]);
 			try {
-				inferred = [...inferred, ...(await inferMissedEvents(files, directory, known, missingSinceMs))];
+				inferred = [...inferred, ...(await inferMissedEvents(tree, directory, known, missingSinceMs))];
 			} catch (error) {
 				// Retry if the whole mount is unavailable. A single failing directory, as in split brain, must not block the
 				// others.

@@ -3,18 +3,15 @@ import {createHash} from 'node:crypto';
 import {crc32} from 'node:zlib';
 import {LRUCache} from 'lru-cache';
 import {isRetryable} from '../../store/journal/ports.ts';
-import {collectContent, type ListedEntry, type TreeReader} from '../../store/mirror/tree-reader.ts';
-import {isMissing, orThrow} from '../../system/backing/files.ts';
-import {makeChangeStamp} from '../../system/backing/read-cache.ts';
-import {isErrno} from '../../system/posix/errno.ts';
-import {decodeStatx, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
 import {
-	type BytePath,
-	getBaseName,
-	getParentPath,
-	joinPath,
-	pathToBytes,
-} from '../../system/util/byte-path.ts';
+	collectContent,
+	type ListedEntry,
+	listIntact,
+	type TreeReader,
+} from '../../store/mirror/tree-reader.ts';
+import {makeChangeStamp} from '../../system/backing/read-cache.ts';
+import {decodeStatx, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
+import {type BytePath, getBaseName, getParentPath, pathToBytes} from '../../system/util/byte-path.ts';
 import {type HookTree, type HookTreeEntry, type HookTreeFile} from './hook-scan.ts';
 
 /** A larger file is compared only by its attributes. */
@@ -22,17 +19,10 @@ const DIGEST_MAX_BYTES = 1 << 20;
 /** A link and a target for each file that can match. */
 const SUMMARIES_MAX = 2 * 65_536;
 
-const describeEntry = (name: BytePath, {statx, crc}: ListedEntry): HookTreeEntry => {
+const describeEntry = ([name, {statx, crc}]: readonly [BytePath, ListedEntry]): HookTreeEntry => {
 	const state = decodeStatx(statx);
 	return {...state, name: pathToBytes(name), stamp: makeChangeStamp(statx, state), crc};
 };
-
-/** Lists a directory, or only one name in it. Throws if an entry is damaged. */
-const listEntries = async (tree: TreeReader, path: BytePath, only?: BytePath): Promise<HookTreeEntry[]> =>
-	[...((await tree.list(path, only))?.entries ?? [])].flatMap(([name, entry]) => {
-		if (isErrno(entry)) return isMissing(entry) ? [] : (orThrow(entry, joinPath(path, name)) as never);
-		return describeEntry(name, entry);
-	});
 
 /**
  * Retains link targets and digests for as long as the mirror has the same checksum. Digests are needed because GlusterFS
@@ -55,11 +45,14 @@ export class HookTreeReader {
 	bind(tree: TreeReader, mountpoint: string): HookTree {
 		return {
 			mountpoint,
-			list: async path => listEntries(tree, path),
+			list: async path => (await listIntact(tree, path))?.map(describeEntry) ?? null,
 			async lookUp(path) {
-				if (path !== '') return (await listEntries(tree, getParentPath(path), getBaseName(path)))[0] ?? null;
-				const root = await tree.list('', () => false);
-				return root && describeEntry('', root);
+				const name = getBaseName(path);
+				const entry =
+					name === ''
+						? await tree.list('', () => false)
+						: (await listIntact(tree, getParentPath(path), name))?.[0]?.[1];
+				return entry ? describeEntry([name, entry]) : null;
 			},
 			summarize: async file =>
 				this.#summarize(tree, file).catch((error: unknown) => {

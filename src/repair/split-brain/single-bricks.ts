@@ -1,6 +1,8 @@
 /** Mounts each brick of a server set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
-import {type Backing, listEntries, openBacking, runInBacking} from '../../system/backing/backing.ts';
+import {type Backing, openBacking, runInBacking} from '../../system/backing/backing.ts';
+import {DirectoryReader, listIntact} from '../../store/mirror/tree-reader.ts';
+import {toScannedFile} from '../../store/backup/scan.ts';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {type ClientMount, mountGeneration} from '../../gluster/client-mount.ts';
 import {listHeals} from '../../gluster/self-heal.ts';
@@ -272,11 +274,10 @@ class MountedBricks implements SingleBricks {
 		const members = [directory];
 		const directories = [directory];
 		for (let at = directories.pop(); at !== undefined; at = directories.pop()) {
-			const entries = await listEntries(brick.backing, pathToBytes(at), {timeoutMs: LONG_TIMEOUT_MS});
-			for (const {name, isDirectory: isSubdirectory} of entries ?? []) {
-				const member = assumeBytePath(`${at}/${toBytePath(name)}`);
+			for (const [name, {statx}] of (await listIntact(new DirectoryReader(brick.backing), at)) ?? []) {
+				const member = assumeBytePath(`${at}/${name}`);
 				members.push(member);
-				if (isSubdirectory) directories.push(member);
+				if (toScannedFile(statx).kind === 'directory') directories.push(member);
 			}
 		}
 		return members;

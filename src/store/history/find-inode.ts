@@ -125,7 +125,7 @@ export class InodeFinder {
 			const {path, untilMs} = findLastPath(view.timelines, inode);
 			// The view has all changes that have returned before the start, but only some of the later ones.
 			if (untilMs < startMs) return {fate: await readLastState(view, inode, untilMs)};
-			const entry = await view.files.entryAt(pathToBytes(path));
+			const [entry] = await view.files.states([path]);
 			return entry?.ino === inode ? {fate: {path}} : undefined;
 		});
 	}

@@ -7,8 +7,10 @@ import {isRetryable, whenReadable} from '../journal/ports.ts';
 import {decodeJson, encodeJson} from '../../membership/decode.ts';
 import {type StoreNode} from '../node.ts';
 import {type HistoryReport} from '../../membership/report.ts';
+import {readCtimeMs} from '../../system/backing/read-cache.ts';
+import {DirectoryReader, listIntact} from '../mirror/tree-reader.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath} from '../../system/util/byte-path.ts';
+import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
 import {type Clock, pollUntil, retry, withTimeout} from '../../system/util/wait.ts';
@@ -451,9 +453,8 @@ export class History {
 	#guardWrites(files: HistoryFiles): HistoryFiles {
 		return {
 			list: files.list,
-			entries: files.entries,
-			entryAt: files.entryAt,
 			stat: files.stat,
+			states: files.states,
 			listCached: files.listCached,
 			read: files.read,
 			readAt: files.readAt,
@@ -697,8 +698,11 @@ export class History {
 	 * would cast doubt on everything since the previous one.
 	 */
 	async #recordCopy(files: HistoryFiles): Promise<void> {
-		const entries = await files.entries(Buffer.from(HISTORY_DIRECTORY));
-		const copiedMs = Math.min(...(entries ?? []).map(({changedMs}) => changedMs));
+		const entries = await listIntact(
+			new DirectoryReader(this.#requireBacking('history-reader')),
+			assumeBytePath(HISTORY_DIRECTORY),
+		);
+		const copiedMs = Math.min(...(entries ?? []).map(([, {statx}]) => readCtimeMs(statx)));
 		const untilMs = await this.now();
 		const fromMs = findLastChange((await loadHistory(files)).timelines, copiedMs + this.clock.leadMs) + 1;
 		const gap = {

@@ -22,9 +22,8 @@ import {
 export type HistoryFiles = Pick<
 	BackingCalls,
 	| 'append'
-	| 'entries'
-	| 'entryAt'
 	| 'stat'
+	| 'states'
 	| 'list'
 	| 'listCached'
 	| 'mkdir'

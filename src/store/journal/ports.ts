@@ -33,7 +33,6 @@ export interface JournalOverlay {
 export type JournalFiles = Pick<
 	BackingCalls,
 	| 'append'
-	| 'entries'
 	| 'list'
 	| 'listCached'
 	| 'listEach'

@@ -70,6 +70,23 @@ export const collectContent = async ({content}: TreeEntry): Promise<Buffer> => {
 	return Buffer.concat(chunks);
 };
 
+/**
+ * Lists a directory without the names that have vanished. Returns null if it is missing.
+ * @throws As `TreeReader`; the system error of a damaged entry.
+ */
+export const listIntact = async (
+	tree: Pick<TreeReader, 'list'>,
+	path: BytePath,
+	select?: NameSelection,
+): Promise<Array<readonly [BytePath, ListedEntry]> | null> => {
+	const listing = await tree.list(path, select);
+	if (listing === null) return null;
+	return [...listing.entries].flatMap(([name, entry]) => {
+		if (!isErrno(entry)) return [[name, entry] as const];
+		return isMissing(entry) ? [] : (orThrow(entry, joinPath(path, name)) as never);
+	});
+};
+
 /** Reads a range of an open file. The result is shorter at the end of the file. */
 const readRange = async (fd: number, offset: number, length: number): Promise<Buffer> => {
 	const bytes = Buffer.allocUnsafe(length);

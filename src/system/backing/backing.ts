@@ -8,7 +8,7 @@ import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {getSystemCode} from '../posix/errno.ts';
 import {realClock, withTimeout} from '../util/wait.ts';
-import {BackingDirectory, type BackingDirent} from './directory.ts';
+import {BackingDirectory} from './directory.ts';
 
 /** The calls that a `Backing` takes. */
 type CallName = Exclude<keyof BackingDirectory, 'close'>;
@@ -58,28 +58,6 @@ export interface BackingOptions {
 }
 
 /**
- * Lists a whole directory. A large directory takes several calls, each with its own deadline.
- * @param path Relative to the root; empty for the root itself.
- * @returns null if the directory does not exist.
- * @throws As `Backing.call`.
- */
-export const listEntries = async (
-	backing: Pick<Backing, 'call'>,
-	path: Uint8Array,
-	{timeoutMs}: CallOptions,
-): Promise<readonly BackingDirent[] | null> => {
-	const entries: BackingDirent[] = [];
-	for (let next: Uint8Array | undefined = Buffer.alloc(0); next !== undefined;) {
-		const args: Parameters<BackingDirectory['entriesFrom']> = [path, next, timeoutMs * 0.8];
-		const part = await backing.call('entriesFrom', args, {timeoutMs});
-		if (part === null) return null;
-		for (const entry of part.entries) entries.push(entry);
-		({next} = part);
-	}
-	return entries;
-};
-
-/**
  * Runs a custom operation as one queued call, with the deadline and error handling of `Backing.call`.
  * @param operation Receives an O_PATH descriptor of the root, which it must not close. It must not call the `Backing`.
  */
@@ -104,10 +82,8 @@ export const runAtPath = async <T>(
 	// `withPath` resolves to the result of `operation`.
 	(await backing.call('withPath', [file, operation], options)) as T;
 
-/** The calls of a `Backing` as methods, plus `entries`, which lists a whole directory. */
-export type BackingCalls = Pick<BackingDirectory, CallName> & {
-	readonly entries: (path: Uint8Array) => ReturnType<typeof listEntries>;
-};
+/** The calls of a `Backing` as methods. */
+export type BackingCalls = Pick<BackingDirectory, CallName>;
 
 /**
  * Wraps a `Backing` in an object that has one method per call.
@@ -118,9 +94,6 @@ export const bindBackingCalls = (backing: Backing, getTimeoutMs: (name: CallName
 		get(_target, name: keyof BackingCalls | 'then') {
 			// `await` probes for `then`; the proxy must not pass for a promise.
 			if (name === 'then') return undefined;
-			if (name === 'entries')
-				return async (path: Uint8Array) =>
-					listEntries(backing, path, {timeoutMs: getTimeoutMs('entriesFrom')});
 			return async (...args: never) => backing.call(name, args, {timeoutMs: getTimeoutMs(name)});
 		},
 	});
@@ -178,7 +151,6 @@ export const getCauseErrno = (error: unknown): string | undefined =>
 /** The verb that describes a call in error messages; "access" for calls not listed. */
 const VERBS: Readonly<Partial<Record<CallName, string>>> = {
 	append: 'append to',
-	entriesFrom: 'list a directory',
 	readFilesCached: 'read',
 	list: 'list',
 	listCached: 'list',

@@ -41,10 +41,9 @@ import {
 	withDescriptor,
 	writeNew,
 } from './files.ts';
-import {readCtimeMs, ReadCache} from './read-cache.ts';
+import {ReadCache} from './read-cache.ts';
 import {completeSetAside, removeViaRename} from './set-aside.ts';
 import {type TailPosition, TailReader} from './tails.ts';
-import {realClock} from '../util/wait.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -64,27 +63,6 @@ interface Space {
 	readonly availableBytes: number;
 	readonly files: number;
 	readonly freeFiles: number;
-}
-
-/** A directory entry. */
-export interface BackingDirent {
-	readonly name: Uint8Array;
-	/** 16 hexadecimal digits. */
-	readonly ino: string;
-	readonly isDirectory: boolean;
-	/** Type and permission bits. */
-	readonly mode: number;
-	/** In bytes. */
-	readonly size: number;
-	/** The ctime, in ms since the epoch. */
-	readonly changedMs: number;
-}
-
-/** One page of a directory listing. */
-interface DirectoryPage {
-	readonly entries: readonly BackingDirent[];
-	/** The first name of the next page; undefined on the last page. */
-	readonly next: Uint8Array | undefined;
 }
 
 /** A file returned by `readFilesCached`. */
@@ -419,48 +397,6 @@ export class BackingDirectory {
 				}),
 			);
 		return found;
-	}
-
-	/**
-	 * Lists one page of a directory; `listEntries` collects all pages. Follows no symbolic links.
-	 * @param path Empty for the root.
-	 * @param from `next` of the previous page; empty for the first page.
-	 * @param limitMs Time budget. At least one name is always processed.
-	 * @returns null if the directory does not exist.
-	 */
-	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPage | null> {
-		const startMs = realClock.now();
-		return this.#beneath(path, DIRECTORY, async fd => {
-			const names = (await orNull(fs.readdir(procFdPath(fd), {encoding: 'buffer'}))) ?? [];
-			// Every page rereads the names, and must make progress however long that took.
-			const endMs = Math.max(startMs + limitMs, realClock.now() + limitMs / 10);
-			// Names can be added and removed between pages, so resume by sort order.
-			const remaining = names
-				.filter(name => Buffer.compare(name, from) >= 0)
-				.sort((a, b) => Buffer.compare(a, b));
-			const entries: BackingDirent[] = [];
-			for (const [i, name] of remaining.entries()) {
-				if (i > 0 && realClock.now() >= endMs) return {entries, next: name};
-				const entry = await this.#describeEntry(fd, name);
-				if (entry !== null) entries.push(entry);
-			}
-			return {entries, next: undefined};
-		});
-	}
-
-	/** Returns one entry, as `entriesFrom` does; null if it does not exist. */
-	async entryAt(path: Uint8Array): Promise<BackingDirent | null> {
-		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
-			this.#describeEntry(fd, splitPath(path).at(-1) ?? DOT),
-		);
-	}
-
-	async #describeEntry(directory: number, name: Uint8Array): Promise<BackingDirent | null> {
-		const state = await this.#statEntry(directory, name);
-		if (state === null) return null;
-		const {ino, mode, size} = state;
-		const changedMs = readCtimeMs(this.#attributes);
-		return {name, ino, mode, size, isDirectory: (mode & S_IFMT) === S_IFDIR, changedMs};
 	}
 
 	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */

@@ -1,22 +1,15 @@
 /** Tests the events inferred after a gap in the journal records. */
 import test from 'ava';
-import {type BackingDirent} from '../../../../src/system/backing/directory.ts';
 import {inferMissedEvents} from '../../../../src/overlay/inotify/replay.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {FAKE_INO, type FakeEntry, fakeListing} from '../../../support/fake-listing.ts';
 import {pathMap} from '../../../support/path-map.ts';
 
 const SINCE_MS = 1_700_000_000_000;
 
-const entry = (name: string, changedMs: number, isDirectory = false): BackingDirent => ({
-	name: Buffer.from(name),
-	ino: `ino of ${name}`,
-	isDirectory,
-	mode: 0,
-	size: 0,
-	changedMs,
-});
-const filesWith = (entries: readonly BackingDirent[] | null) => ({
-	entries: async () => Promise.resolve(entries),
+const entry = (...fields: FakeEntry): FakeEntry => fields;
+const filesWith = (entries: readonly FakeEntry[] | null) => ({
+	list: async () => Promise.resolve(entries && fakeListing(entries)),
 });
 
 test('infers created, removed and changed files from a listing', async t => {
@@ -54,7 +47,7 @@ test('reports the removal of a watched file even if its name was reused', async 
 	const watched = (ino: string, isDirectory = false) => ({ino, isDirectory});
 	const files = filesWith([entry('same', SINCE_MS), entry('replaced', SINCE_MS)]);
 	const known = pathMap([
-		['same', watched('ino of same')],
+		['same', watched(FAKE_INO)],
 		['replaced', watched('former')],
 		['gone', watched('directory', true)],
 	]);

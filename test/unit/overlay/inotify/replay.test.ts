@@ -11,6 +11,7 @@ import {systemClock} from '../../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
+import {fakeListing} from '../../../support/fake-listing.ts';
 import {MemoryJournal, makeJournalRecord} from '../../../support/memory-journal.ts';
 
 const TICKS = 4;
@@ -43,6 +44,7 @@ test('reads no journals and starts no process without watchers', async t => {
 			counts.listen++;
 			return Promise.resolve(true);
 		},
+		tree: () => void (counts.files += 1),
 		files: () => {
 			counts.files++;
 			return undefined;
@@ -77,6 +79,7 @@ test('sleeps while the mount is unused, and looks for watchers within a second o
 		}),
 		pollJournals: () => t.fail(),
 		files: () => undefined,
+		tree: () => undefined,
 		log: text => t.fail(text),
 	});
 	replay.start();
@@ -116,9 +119,9 @@ test.serial(
 			const tasks = new TaskRunner(clock, text => t.fail(text));
 			const files = new MemoryJournal();
 			let isListed = false;
-			files.entries = async () => {
+			const list = async () => {
 				isListed = true;
-				return Promise.resolve([]);
+				return Promise.resolve(fakeListing([]));
 			};
 			const replay = new InotifyReplay({
 				tasks,
@@ -134,6 +137,7 @@ test.serial(
 				}),
 				pollJournals: async () => Promise.resolve(true),
 				files: () => files,
+				tree: () => ({list}),
 				log: text => t.fail(text),
 			});
 			replay.start();
@@ -181,21 +185,12 @@ test('delivers missed events once despite a transient and a permanent listing er
 	// The root is listed last, because it is not watched.
 	let rootListings = 0;
 	let ticks = 0;
-	files.entries = async path => {
+	const list = async (name: string) => {
 		t.true(ticks >= TICKS, 'listed before the journals were read, so later changes would be lost');
-		const name = Buffer.from(path).toString();
 		if (name === 'broken') throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'EIO');
 		if (name === '' && ++rootListings < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
 		return Promise.resolve(
-			(name === '' ? names : ['new']).map(each => ({
-				name: Buffer.from(each),
-				ino: '',
-				isDirectory: name === '',
-				stamp: '',
-				mode: 0,
-				size: 0,
-				changedMs: name === '' ? 0 : Date.now(),
-			})),
+			fakeListing(name === '' ? names.map(each => [each, 0, true]) : [['new', Date.now()]]),
 		);
 	};
 	let finish = (): void => undefined;
@@ -223,6 +218,7 @@ test('delivers missed events once despite a transient and a permanent listing er
 			return Promise.resolve(ticks >= TICKS);
 		},
 		files: () => files,
+		tree: () => ({list}),
 		log: text => t.fail(text),
 	});
 	replay.start(Date.now());

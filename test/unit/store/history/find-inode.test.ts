@@ -22,10 +22,10 @@ const REMOVED = at(30, 'b', entry('f', FILE, null, 'd'));
  */
 const search = async (views: ReadonlyArray<readonly HistoryEvent[]>, present?: string) => {
 	let reads = 0;
-	const entryAt = async (path: Uint8Array) =>
-		Promise.resolve(Buffer.from(path).toString() === present ? {ino: FILE} : null);
+	const states = async (paths: readonly string[]) =>
+		Promise.resolve(paths.map(path => (path === present ? {ino: FILE} : null)));
 	// Cast: the contents are in their events, so the search makes no other call.
-	const files = {entryAt} as HistoryFiles;
+	const files = {states} as unknown as HistoryFiles;
 	const finder = new InodeFinder({
 		now: async () => Promise.resolve(100 + 100 * reads),
 		read: async (_waitMs, query) => {

@@ -93,6 +93,7 @@ test('a directory reader lists a large directory completely, and follows no symb
 	t.is((await reader.list(assumeBytePath('b')))?.entries.size, 251);
 	for (const path of ['link', 'link/deep', 'f']) t.is(await reader.list(assumeBytePath(path)), null);
 	t.is(await reader.read(assumeBytePath('link/f')), null);
+	await t.throwsAsync(reader.list(assumeBytePath('../copy')), {code: 'EINVAL'});
 });
 
 test("the hooks' stamps are the same from both sources, and change with anything but a directory's entries", async t => {

@@ -20,7 +20,6 @@ import test, {type ExecutionContext} from 'ava';
 import {describeError, getErrorCode} from '../../../../src/system/errors.ts';
 import {
 	BackingPool,
-	listEntries,
 	getCauseErrno,
 	openBacking,
 	type Backing,
@@ -110,31 +109,6 @@ test('rejects paths that escape from the root', async t => {
 			'EINVAL',
 			path,
 		);
-});
-
-test('lists entries with their types, and follows no symbolic link', async t => {
-	const {root, backing} = await setUp(t);
-	await mkdir(join(root, 'd'));
-	await writeFile(join(root, 'd/a'), 'one');
-	await symlink('a', join(root, 'd/l'));
-	await mkdir(join(root, 'd/sub'));
-	const odd = Buffer.from([0x66, 0xff]);
-	await writeFile(Buffer.concat([Buffer.from(`${root}/d/`), odd]), '');
-	const list = async (path = 'd'): Promise<Map<string, {isDirectory: boolean}>> => {
-		const found = await listEntries(backing, Buffer.from(path), T);
-		return new Map((found ?? []).map(({name, ...entry}) => [Buffer.from(name).toString('latin1'), entry]));
-	};
-	const before = await list();
-	t.deepEqual([...before.keys()].toSorted(), ['a', 'f\u00FF', 'l', 'sub']);
-	t.deepEqual(
-		[...before].filter(([, {isDirectory}]) => isDirectory).map(([name]) => name),
-		['sub'],
-	);
-	t.deepEqual([...(await list('')).keys()], ['d']);
-	t.deepEqual(await list(), before);
-	for (const path of ['no', 'd/a', 'd/l', 'd/l/x'])
-		t.is(await listEntries(backing, Buffer.from(path), T), null);
-	await t.throwsAsync(listEntries(backing, Buffer.from('../x'), T));
 });
 
 test('removes and renames files, and reports attributes and free space', async t => {

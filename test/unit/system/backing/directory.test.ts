@@ -16,7 +16,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
-import {type Backing, listEntries, openBacking} from '../../../../src/system/backing/backing.ts';
+import {openBacking} from '../../../../src/system/backing/backing.ts';
 import {BackingDirectory} from '../../../../src/system/backing/directory.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 
@@ -62,31 +62,6 @@ test('states: handles several directories, odd names and missing files, and foll
 	await t.throwsAsync(backing.call('states', [[assumeBytePath('a/../top')]], T), {
 		code: 'HEKAFS_STATE_INVALID',
 	});
-});
-
-test('entries: lists a slow directory in pages while names are added and removed', async t => {
-	const root = await mkdtemp(join(tmpdir(), 'hekafs-entries-'));
-	t.teardown(async () => rm(root, {recursive: true, force: true}));
-	for (const name of ['c', '\xff', 'a', 'd', 'b'])
-		await writeFile(Buffer.from(`${root}/${name}`, 'latin1'), '');
-	await using backing = openBacking({root});
-	let calls = 0;
-	const slow: Pick<Backing, 'call'> = {
-		async call(name, args, options) {
-			if (++calls === 2) {
-				await rm(join(root, 'b'));
-				await writeFile(join(root, 'aa'), '');
-			}
-			// The cast: the same arguments, but with a time budget of zero.
-			return backing.call(name, [...args.slice(0, -1), 0] as unknown as typeof args, options);
-		},
-	};
-	const found = await listEntries(slow, Buffer.from(''), T);
-	t.deepEqual(
-		found?.map(({name}) => Buffer.from(name).toString('latin1')),
-		['a', 'c', 'd', '\xff'],
-	);
-	t.is(calls, 4, 'one name per call');
 });
 
 test('readFilesCached: skips dot files and sees a replaced file at once', async t => {
