@@ -4,7 +4,7 @@ import {fetchStatus, ROOT, runHfsConfig, waitForSentinel} from '../support/clust
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
-import {MIRROR} from '../support/cluster/scrub.ts';
+import {inBrick, MIRROR} from '../support/cluster/scrub.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -75,13 +75,13 @@ soakTest(
 
 soakTest(NEEDS, 'a backup reads the mirror during a heal, on a server that has missed changes', async t => {
 	const cluster = await threeServers(t);
-	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	const [h1, h3] = [cluster.host(1), cluster.host(3)];
 	await h1.shell(`echo 1 >${ROOT}/missed`);
 	await stopHekafsd(cluster.daemon(h3));
 	await waitForSentinel(h1, 'degraded', true);
 	await h1.shell(`echo 2 >${ROOT}/missed`);
-	const healers = [h1, h2].flatMap(host => host.processes('--process-name glustershd'));
-	for (const {outsidePid} of healers) process.kill(outsidePid, 'SIGSTOP');
+	// An immutable replica cannot be healed.
+	await inBrick(h3, 'chattr +i missed');
 	try {
 		await cluster.start(h3);
 		await waitForSentinel(h3, 'writable', true);
@@ -89,7 +89,7 @@ soakTest(NEEDS, 'a backup reads the mirror during a heal, on a server that has m
 		t.is(await readArchived(h3, '/srv/healing.tar', 'missed'), 2);
 		t.like(await fetchStatus(h3), {health: 'degraded'}, 'the heal is still pending');
 	} finally {
-		for (const {outsidePid} of healers) process.kill(outsidePid, 'SIGCONT');
+		await inBrick(h3, 'chattr -i missed');
 	}
 	await cluster.waitUntilHealed();
 });

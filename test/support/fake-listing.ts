@@ -1,4 +1,4 @@
-/** Builds the listings of a `TreeReader`. */
+/** Builds the listings of a `TreeAccess`. */
 import {type TreeListing} from '../../src/store/mirror/tree-reader.ts';
 import {S_IFDIR, S_IFREG, STATX, STATX_SIZE} from '../../src/system/posix/statx.ts';
 import {assumeBytePath} from '../../src/system/util/byte-path.ts';

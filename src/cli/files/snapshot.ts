@@ -3,7 +3,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {runControl} from '../../cluster/api/control-client.ts';
 import {type TreeSnapshot, type SnapshotCheck, type SnapshotRequest} from '../../store/lease/snapshots.ts';
 import {compileCoverage, type MirrorCoverage} from '../../store/lease/coverage.ts';
-import {DirectoryReader, ProvedTree, type TreeReader} from '../../store/mirror/tree-reader.ts';
+import {DirectoryReader, ProvedTree, type TreeAccess} from '../../store/mirror/tree-reader.ts';
 import {bypassPool} from '../../system/posix/libc.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type CommandContext} from '../context.ts';
@@ -14,7 +14,7 @@ import {fetchLines} from './commit.ts';
  * Returns the present tree, for reading much of it. System calls block this process from then on.
  * @throws HekafsError as `runOperation`.
  */
-export const proveTree = async (context: CommandContext, mountpoint: string): Promise<TreeReader> => {
+export const proveTree = async (context: CommandContext, mountpoint: string): Promise<TreeAccess> => {
 	// Cast: only root can serve this socket.
 	const [coverage, ...outdated] = (await fetchLines(context, '/v1/mirror-coverage', {})) as [
 		MirrorCoverage?,

@@ -12,7 +12,7 @@ import {
 	joinPath,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {listIntact, type TreeReader} from '../../store/mirror/tree-reader.ts';
+import {listIntact, type TreeAccess} from '../../store/mirror/tree-reader.ts';
 import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {decodeStatx, getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {times} from '../../system/times.ts';
@@ -54,7 +54,7 @@ const createVanishEvent = (path: BytePath, watched: WatchedFile | undefined): Re
  * @throws If the directory cannot be read.
  */
 export const inferMissedEvents = async (
-	tree: Pick<TreeReader, 'list'>,
+	tree: Pick<TreeAccess, 'list'>,
 	directory: BytePath,
 	known: ReadonlyMap<BytePath, WatchedFile | undefined>,
 	sinceMs: number,
@@ -159,7 +159,7 @@ export interface InotifyReplayOptions {
 	readonly pollJournals: () => Promise<boolean>;
 	/** Returns read access to the tree; undefined while it is unavailable. */
 	readonly files: () => JournalFiles | undefined;
-	readonly tree: () => Pick<TreeReader, 'list'> | undefined;
+	readonly tree: () => Pick<TreeAccess, 'list'> | undefined;
 	readonly log: (text: string) => void;
 }
 

@@ -19,7 +19,7 @@ export interface HookTreeEntry {
 	readonly size: number;
 	/** From `makeChangeStamp`. */
 	readonly stamp: string;
-	/** As in `ListedEntry`. */
+	/** As in `ListedFile`. */
 	readonly crc?: number | undefined;
 }
 

@@ -5,9 +5,9 @@ import {LRUCache} from 'lru-cache';
 import {isRetryable} from '../../store/journal/ports.ts';
 import {
 	collectContent,
-	type ListedEntry,
+	type ListedFile,
 	listIntact,
-	type TreeReader,
+	type TreeAccess,
 } from '../../store/mirror/tree-reader.ts';
 import {makeChangeStamp} from '../../system/backing/read-cache.ts';
 import {decodeStatx, S_IFLNK, S_IFMT, S_IFREG} from '../../system/posix/statx.ts';
@@ -19,7 +19,7 @@ const DIGEST_MAX_BYTES = 1 << 20;
 /** A link and a target for each file that can match. */
 const SUMMARIES_MAX = 2 * 65_536;
 
-const describeEntry = ([name, {statx, crc}]: readonly [BytePath, ListedEntry]): HookTreeEntry => {
+const describeEntry = ([name, {statx, crc}]: readonly [BytePath, ListedFile]): HookTreeEntry => {
 	const state = decodeStatx(statx);
 	return {...state, name: pathToBytes(name), stamp: makeChangeStamp(statx, state), crc};
 };
@@ -42,7 +42,7 @@ export class HookTreeReader {
 	}
 
 	/** Returns access to the tree for one scan. Its methods throw as those of `tree`. */
-	bind(tree: TreeReader, mountpoint: string): HookTree {
+	bind(tree: TreeAccess, mountpoint: string): HookTree {
 		return {
 			mountpoint,
 			list: async path => (await listIntact(tree, path))?.map(describeEntry) ?? null,
@@ -64,7 +64,7 @@ export class HookTreeReader {
 	}
 
 	async #summarize(
-		tree: TreeReader,
+		tree: TreeAccess,
 		{path, ino, mode, size, stamp, crc}: HookTreeFile,
 	): Promise<string | null> {
 		const type = mode & S_IFMT;

@@ -8,10 +8,10 @@ import {getIno, getSize, isSameVersion} from '../mirror/record.ts';
 import {
 	DAMAGE_ERRORS,
 	DirectoryReader,
-	type ListedEntry,
+	type ListedFile,
 	MirrorTree,
 	type TreeEntry,
-	type TreeReader,
+	type TreeAccess,
 } from '../mirror/tree-reader.ts';
 import {METADATA_DIRECTORY, unreadableError} from './scan.ts';
 
@@ -62,10 +62,10 @@ async function* completeContent(
  * Yields each directory before its contents, which are sorted by name. A file has exactly the size in its attributes.
  * @throws HekafsError HEKAFS_REFUSED if an entry is unreadable or contradicts its checksum.
  */
-export async function* readTree(tree: TreeReader, options: ReadTreeOptions): AsyncGenerator<TreeEntry> {
+export async function* readTree(tree: TreeAccess, options: ReadTreeOptions): AsyncGenerator<TreeEntry> {
 	const {onChanged, onError, includes = path => path !== METADATA_DIRECTORY, isFrozen, verifies} = options;
-	const pending: Array<readonly [BytePath, ListedEntry | undefined]> = [['', undefined]];
-	const read = async (path: BytePath, listed: ListedEntry | undefined): Promise<TreeEntry | null> => {
+	const pending: Array<readonly [BytePath, ListedFile | undefined]> = [['', undefined]];
+	const read = async (path: BytePath, listed: ListedFile | undefined): Promise<TreeEntry | null> => {
 		const entry = await tree.read(path);
 		if (entry === null) return null;
 		const isMirrored = listed?.crc !== undefined && isSameVersion(listed.statx, entry.statx);

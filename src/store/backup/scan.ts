@@ -7,7 +7,7 @@ import {STATX, S_IFDIR, S_IFLNK, S_IFREG, getFileType} from '../../system/posix/
 import {type BytePath, joinPath, pathToBytes, splitNames} from '../../system/util/byte-path.ts';
 import {displayPath} from '../journal/log.ts';
 import {getIno, getSize} from '../mirror/record.ts';
-import {DirectoryReader, type TreeReader} from '../mirror/tree-reader.ts';
+import {DirectoryReader, type TreeAccess} from '../mirror/tree-reader.ts';
 
 /** The top-level directory of internal metadata, which is never backed up or restored. */
 export const METADATA_DIRECTORY = '.hekafs';
@@ -59,9 +59,9 @@ export const unreadableError = (path: BytePath, cause?: unknown): HekafsError =>
 	});
 
 /** A tree, or the path of an ordinary directory. */
-export type ReadableTree = TreeReader | string;
+export type ReadableTree = TreeAccess | string;
 
-export const toReader = (tree: ReadableTree): TreeReader =>
+export const toReader = (tree: ReadableTree): TreeAccess =>
 	typeof tree === 'string' ? new DirectoryReader(tree) : tree;
 
 /**

@@ -9,10 +9,10 @@ import {isRetryable} from '../journal/ports.ts';
 import {
 	collectContent,
 	DirectoryReader,
-	type ListedEntry,
+	type ListedFile,
 	type ProvedMirror,
 	ProvedTree,
-	type TreeReader,
+	type TreeAccess,
 } from '../mirror/tree-reader.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {decodeStatx, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
@@ -55,11 +55,11 @@ export interface TreeScannerOptions {
 	readonly observe: (read: () => Promise<HistoryChange | undefined>) => Promise<void>;
 }
 
-const identify = (path: BytePath, {statx}: ListedEntry): InodeId =>
+const identify = (path: BytePath, {statx}: ListedFile): InodeId =>
 	path === '' ? ROOT_INODE : decodeStatx(statx).ino;
 
 /** Reads the state of an inode. Returns null if the path is missing, or the file is shrinking. */
-const readInode = async (tree: TreeReader, path: BytePath, limitBytes: number) => {
+const readInode = async (tree: TreeAccess, path: BytePath, limitBytes: number) => {
 	const entry = await tree.read(path, limitBytes);
 	if (entry === null) return null;
 	const [attributes, bytes] = [readAttributes(entry.statx), await collectContent(entry)];
@@ -130,7 +130,7 @@ export class TreeScanner {
 	}
 
 	/** @param remaining The names that lead from `path` to the requested path. */
-	async #visitInode(path: BytePath, entry: ListedEntry, [next, ...rest]: readonly BytePath[]): Promise<void> {
+	async #visitInode(path: BytePath, entry: ListedFile, [next, ...rest]: readonly BytePath[]): Promise<void> {
 		const [inode, attributes] = [identify(path, entry), readAttributes(entry.statx)];
 		if (next === undefined && this.visited.has(inode)) return;
 		if (!(await this.#compareInode(path, inode, attributes))) return;
@@ -152,13 +152,13 @@ export class TreeScanner {
 	async #visitName(
 		path: BytePath,
 		directory: InodeId,
-		listed: ListedEntry | Errno | undefined,
+		listed: ListedFile | Errno | undefined,
 		remaining: readonly BytePath[],
 	): Promise<void> {
 		const {timelines, observe} = this.#options;
 		const [parent, name] = [getParentPath(path), getBaseName(path)];
 		const known = timelines.names.get(directory)?.get(name)?.at(-1)?.inode ?? null;
-		const toInode = (entry: ListedEntry | undefined): InodeId | null =>
+		const toInode = (entry: ListedFile | undefined): InodeId | null =>
 			entry === undefined ? null : identify(path, entry);
 		let found = listed;
 		if (isErrno(listed) || toInode(listed) !== known)
@@ -184,7 +184,7 @@ export class TreeScanner {
 		if (known !== undefined && this.#canSkip(inode, known, attributes)) return true;
 		const hash = typeof known?.content === 'object' ? await loader.hash(known.content) : undefined;
 		let exists = false as boolean;
-		const findDifference = async (tree: TreeReader): Promise<HistoryChange | undefined> => {
+		const findDifference = async (tree: TreeAccess): Promise<HistoryChange | undefined> => {
 			const found = await readInode(tree, path, fileLimitBytes);
 			exists = found?.inode === inode;
 			if (found === null || !exists) return undefined;

@@ -20,7 +20,7 @@ import {lookUp, readXattrsAt, statAt} from './source.ts';
 import {listNames, readRecordAt} from './store.ts';
 
 /** The attributes of a listed name. */
-export interface ListedEntry {
+export interface ListedFile {
 	/** As returned by `normalizeStatx`. */
 	readonly statx: Buffer;
 	/** The mirror's checksum, if the mirror has a version with these attributes. */
@@ -28,9 +28,9 @@ export interface ListedEntry {
 }
 
 /** A directory's own attributes, and its entries. */
-export interface TreeListing extends ListedEntry {
+export interface TreeListing extends ListedFile {
 	/** By name. A negative errno stands for a name that is listed, but is damaged or has just vanished. */
-	readonly entries: ReadonlyMap<BytePath, ListedEntry | Errno>;
+	readonly entries: ReadonlyMap<BytePath, ListedFile | Errno>;
 }
 
 /** A name in the tree, with its content. */
@@ -48,7 +48,7 @@ export interface TreeEntry {
 type NameSelection = BytePath | ((name: BytePath) => boolean);
 
 /** Read access to a tree. The methods return null for a missing path, and throw the system error or as `Backing.call`. */
-export interface TreeReader {
+export interface TreeAccess {
 	/** Lists a directory. Returns null for any other type too. */
 	list(path: BytePath, select?: NameSelection): Promise<TreeListing | null>;
 	/** @param limitBytes The content of a larger file is omitted. */
@@ -72,13 +72,13 @@ export const collectContent = async ({content}: TreeEntry): Promise<Buffer> => {
 
 /**
  * Lists a directory without the names that have vanished. Returns null if it is missing.
- * @throws As `TreeReader`; the system error of a damaged entry.
+ * @throws As `TreeAccess`; the system error of a damaged entry.
  */
 export const listIntact = async (
-	tree: Pick<TreeReader, 'list'>,
+	tree: Pick<TreeAccess, 'list'>,
 	path: BytePath,
 	select?: NameSelection,
-): Promise<Array<readonly [BytePath, ListedEntry]> | null> => {
+): Promise<Array<readonly [BytePath, ListedFile]> | null> => {
 	const listing = await tree.list(path, select);
 	if (listing === null) return null;
 	return [...listing.entries].flatMap(([name, entry]) => {
@@ -105,7 +105,7 @@ const withRoot = async <T>(root: string, use: (fd: number) => Promise<T>): Promi
 	withDescriptor(open(root, O.PATH | O.DIRECTORY), use);
 
 /** Reads an ordinary directory: a private mount, the mount point, a brick or a local tree. */
-export class DirectoryReader implements TreeReader {
+export class DirectoryReader implements TreeAccess {
 	readonly #root: string | Backing;
 	readonly #onChanged: ((path: BytePath) => void) | undefined;
 
@@ -119,7 +119,7 @@ export class DirectoryReader implements TreeReader {
 	}
 
 	async list(path: BytePath, select?: NameSelection): Promise<TreeListing | null> {
-		const entries = new Map<BytePath, ListedEntry | Errno>();
+		const entries = new Map<BytePath, ListedFile | Errno>();
 		const lookUpNext = async (fd: number, statx: Buffer, names: BytePath[]) => {
 			for (const name of names.splice(0, CALL.names)) {
 				using entry = await lookUp(fd, name, true);
@@ -203,7 +203,7 @@ export class DirectoryReader implements TreeReader {
 const damageError = (): Error => systemError('EIO', 'the mirror is damaged');
 
 /** Reads the mirror as it is, and verifies its checksums. A damaged entry gives EIO. */
-export class MirrorTree implements TreeReader {
+export class MirrorTree implements TreeAccess {
 	readonly #root: string;
 	readonly #onMissingXattrs: ((path: BytePath) => void) | undefined;
 
@@ -216,7 +216,7 @@ export class MirrorTree implements TreeReader {
 	async list(path: BytePath, select?: NameSelection): Promise<TreeListing | null> {
 		return this.#open(path, async (fd, own) => {
 			if (getFileType(own.statx) !== S_IFDIR) return null;
-			const entries = new Map<BytePath, ListedEntry | Errno>();
+			const entries = new Map<BytePath, ListedFile | Errno>();
 			for (const name of await selectNames(fd, select)) {
 				const record = await readRecordAt(fd, name);
 				if (record !== undefined || (await statAt(fd, name)) !== Errno.ENOENT)
@@ -260,13 +260,13 @@ export interface ProvedMirror {
  * Shows each entry as it was at the time of a proof, or later. It never waits for the mirror, so it also works during a
  * heal, beside writers that never pause, and on a node without a usable mirror.
  */
-export class ProvedTree implements TreeReader {
+export class ProvedTree implements TreeAccess {
 	/** Provides whatever the mirror cannot. */
-	readonly source: TreeReader;
+	readonly source: TreeAccess;
 	readonly covers: ProvedMirror['covers'];
 	#mirror: MirrorTree | undefined;
 
-	constructor(source: TreeReader, mirror: ProvedMirror | undefined) {
+	constructor(source: TreeAccess, mirror: ProvedMirror | undefined) {
 		this.source = source;
 		this.covers = mirror?.covers ?? (() => false);
 		this.#mirror = mirror && new MirrorTree(mirror.directory);
@@ -277,7 +277,7 @@ export class ProvedTree implements TreeReader {
 		const listing =
 			mirrored !== undefined && this.covers(path) ? mirrored : await this.source.list(path, select);
 		if (listing === null) return null;
-		const entries = new Map<BytePath, ListedEntry | Errno>();
+		const entries = new Map<BytePath, ListedFile | Errno>();
 		for (const [name, listed] of listing.entries) {
 			const isCurrent = listing !== mirrored || (!isErrno(listed) && this.covers(joinPath(path, name)));
 			const entry = isCurrent ? listed : (await this.source.list(path, name))?.entries.get(name);

@@ -12,7 +12,7 @@ import {
 	collectContent,
 	DirectoryReader,
 	ProvedTree,
-	type TreeReader,
+	type TreeAccess,
 } from '../../../../src/store/mirror/tree-reader.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScratchMirror, until} from '../../../support/scratch-mirror.ts';
@@ -37,7 +37,7 @@ const prove = (
 	);
 
 /** Lists the files whose size or content is not that of `setUp`. */
-const listNewer = async (t: ExecutionContext, tree: TreeReader): Promise<string[]> => {
+const listNewer = async (t: ExecutionContext, tree: TreeAccess): Promise<string[]> => {
 	const newer: string[] = [];
 	for (const [path, {kind, size}] of await scanTree(tree, {signal: new AbortController().signal})) {
 		if (kind !== 'file') continue;
@@ -101,7 +101,7 @@ test("the hooks' stamps are the same from both sources, and change with anything
 	fs.symlinkSync('f', mirror.at('link'));
 	await mirror.scan();
 	const reader = new HookTreeReader();
-	const scan = async (tree: TreeReader = new DirectoryReader(mirror.tree), each = reader) =>
+	const scan = async (tree: TreeAccess = new DirectoryReader(mirror.tree), each = reader) =>
 		(await scanForHooks(['*'], each.bind(tree, '/mnt'))).stamps;
 	t.deepEqual(await scan(prove(mirror), new HookTreeReader()), await scan());
 	const changesStamp = async (name: string, change: () => unknown): Promise<boolean> => {
@@ -128,7 +128,7 @@ test('hooks read a file again only if the mirror has another checksum, even with
 	let reads = 0;
 	const scan = async (unproved: readonly Scope[]) => {
 		const tree = prove(mirror, [], unproved);
-		const counting: TreeReader = {
+		const counting: TreeAccess = {
 			list: async (...args) => tree.list(...args),
 			read: async (...args) => tree.read(...args).finally(() => reads++),
 		};
