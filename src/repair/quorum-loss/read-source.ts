@@ -4,10 +4,11 @@ import {type BrickEntry, isGone, readContent, readXattrs, statEntry} from '../..
 import {readClientAttributes, walkTree} from '../../gluster/brick-manifest.ts';
 import {CHANGELOG_BYTES, CHANGELOG_OFFSETS} from '../../gluster/brick-tree.ts';
 import {encodeTarStream, PATH_BYTES_MAX} from '../../store/backup/create.ts';
-import {quotePath, readMirror, type TreeEntry} from '../../store/backup/read-tree.ts';
+import {quotePath, readMirror} from '../../store/backup/read-tree.ts';
 import {METADATA_DIRECTORY, toScannedFile} from '../../store/backup/scan.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
 import {isSameVersion} from '../../store/mirror/record.ts';
+import {DAMAGE_ERRORS, type TreeEntry} from '../../store/mirror/tree-reader.ts';
 import {TRANSACTIONS} from '../../store/transaction/directory.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {readNames} from '../../system/posix/blocking.ts';
@@ -30,8 +31,6 @@ type SurvivingEntry = TreeEntry & {readonly isBlaming?: boolean};
 
 const USER_XATTR = /^(?:user|security)\./;
 const BLAME_XATTR = /^trusted\.afr\.(?!dirty$)/;
-/** The errors with which a disk has lost one entry. XFS and ext4 report corruption as EUCLEAN or EBADMSG. */
-const DAMAGE = ['EIO', 'EUCLEAN', 'EBADMSG'];
 /** The names in `.hekafs/` that describe the old servers and operations in progress. All others are carried over. */
 const OBSOLETE_METADATA =
 	/^(set|markers|change|lock|keep-locks|renames|writers(\.lock)?|staging|init|transactions|returned-.*)$/;
@@ -73,7 +72,7 @@ function* readDirectory(
 	listeners: SourceListeners,
 ): Generator<SurvivingEntry> {
 	const reportUnreadable = (path: BytePath, code: string): void => {
-		if (!DAMAGE.includes(code))
+		if (!DAMAGE_ERRORS.some(damage => damage === code))
 			throw new HekafsError('HEKAFS_REFUSED', `cannot read ${quotePath(path)} in ${root}: ${code}`);
 		listeners.onDefect(`${quotePath(path)} is unreadable (${code})`);
 	};

@@ -144,7 +144,7 @@ export interface FileState {
  * The inode numbers that a change concerns, as in `FileState`. They stay right when another node has renamed an open
  * file or a working directory, which makes the recorded paths outdated. Null stands for none.
  */
-export type ChangedInodes = readonly [
+type ChangedInodes = readonly [
 	/** The file whose content, attributes or link count changed. */
 	file: string | null,
 	/** The directories of `path` and `to`, if a name was added or removed. */

@@ -111,15 +111,6 @@ export const readNames = async (fd: number): Promise<readonly BytePath[] | Errno
 	}
 };
 
-/** Like `readNames`, but yields each name with its attributes. On failure, the only item is a negative errno. */
-export async function* readDirectory(
-	fd: number,
-): AsyncGenerator<readonly [BytePath, Buffer | Errno] | Errno> {
-	const names = await readNames(fd);
-	if (isErrno(names)) yield names;
-	else for (const name of names) yield [name, await statAt(fd, name)];
-}
-
 /**
  * Reads the xattrs that are visible to users, or returns a negative errno.
  * @param fd May be opened with O_PATH. A symbolic link is then not followed.

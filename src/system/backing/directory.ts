@@ -3,7 +3,6 @@
  * Paths are relative to one descriptor of the root, so a lost mount never exposes the directory underneath. Failures
  * are thrown as Node system errors.
  */
-import {createHash} from 'node:crypto';
 import {randomBytes} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
 import * as fs from 'node:fs/promises';
@@ -41,10 +40,9 @@ import {
 	withDescriptor,
 	writeNew,
 } from './files.ts';
-import {readCtimeMs, ReadCache, makeChangeStamp} from './read-cache.ts';
+import {ReadCache} from './read-cache.ts';
 import {completeSetAside, removeViaRename} from './set-aside.ts';
 import {type TailPosition, TailReader} from './tails.ts';
-import {realClock} from '../util/wait.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';
@@ -57,29 +55,6 @@ interface FileStat {
 	readonly mtimeMs: number;
 	/** 64 bits, unsigned: GlusterFS derives it from the gfid. */
 	readonly ino: bigint;
-}
-
-/** A directory entry. */
-export interface BackingDirent {
-	readonly name: Uint8Array;
-	/** 16 hexadecimal digits. */
-	readonly ino: string;
-	readonly isDirectory: boolean;
-	/** Type and permission bits. */
-	readonly mode: number;
-	/** In bytes. */
-	readonly size: number;
-	/** Changes whenever the attributes change. For a directory, changes to its entries do not count. */
-	readonly stamp: string;
-	/** The ctime, in ms since the epoch. */
-	readonly changedMs: number;
-}
-
-/** One page of a directory listing. */
-interface DirectoryPage {
-	readonly entries: readonly BackingDirent[];
-	/** The first name of the next page; undefined on the last page. */
-	readonly next: Uint8Array | undefined;
 }
 
 /** A file returned by `readFilesCached`. */
@@ -404,69 +379,6 @@ export class BackingDirectory {
 				}),
 			);
 		return found;
-	}
-
-	/**
-	 * Lists one page of a directory; `listEntries` collects all pages. Follows no symbolic links.
-	 * @param path Empty for the root.
-	 * @param from `next` of the previous page; empty for the first page.
-	 * @param limitMs Time budget. At least one name is always processed.
-	 * @returns null if the directory does not exist.
-	 */
-	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPage | null> {
-		const startMs = realClock.now();
-		return this.#beneath(path, DIRECTORY, async fd => {
-			const names = (await orNull(fs.readdir(procFdPath(fd), {encoding: 'buffer'}))) ?? [];
-			// Every page rereads the names, and must make progress however long that took.
-			const endMs = Math.max(startMs + limitMs, realClock.now() + limitMs / 10);
-			// Names can be added and removed between pages, so resume by sort order.
-			const remaining = names
-				.filter(name => Buffer.compare(name, from) >= 0)
-				.sort((a, b) => Buffer.compare(a, b));
-			const entries: BackingDirent[] = [];
-			for (const [i, name] of remaining.entries()) {
-				if (i > 0 && realClock.now() >= endMs) return {entries, next: name};
-				const entry = await this.#describeEntry(fd, name);
-				if (entry !== null) entries.push(entry);
-			}
-			return {entries, next: undefined};
-		});
-	}
-
-	/** Returns one entry, as `entriesFrom` does; null if it does not exist. */
-	async entryAt(path: Uint8Array): Promise<BackingDirent | null> {
-		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
-			this.#describeEntry(fd, splitPath(path).at(-1) ?? DOT),
-		);
-	}
-
-	/**
-	 * Returns the target of a symbolic link, one character per byte; null if it does not exist. Follows no links.
-	 * @throws EINVAL if the file is not a link.
-	 */
-	async readlink(path: Uint8Array): Promise<string | null> {
-		return this.#beneath(getParentPath(path), DIRECTORY, async fd =>
-			orNull(fs.readlink(procFdPath(fd, Buffer.from(splitPath(path).at(-1) ?? DOT)), 'latin1')),
-		);
-	}
-
-	/**
-	 * Returns a file's SHA-256 in base64; null if it does not exist or has fewer bytes than `size`. Follows no symbolic links.
-	 * @throws As `read`, with `size` as the limit.
-	 */
-	async digest(path: Uint8Array, size: number): Promise<string | null> {
-		const content = await this.#beneath(path, READING, async fd =>
-			readToEnd(fd, size, Buffer.from(path).toString()),
-		);
-		return content?.length === size ? createHash('sha256').update(content).digest('base64') : null;
-	}
-
-	async #describeEntry(directory: number, name: Uint8Array): Promise<BackingDirent | null> {
-		const state = await this.#statEntry(directory, name);
-		if (state === null) return null;
-		const {ino, mode, size} = state;
-		const [stamp, changedMs] = [makeChangeStamp(this.#attributes, state), readCtimeMs(this.#attributes)];
-		return {name, ino, mode, size, isDirectory: (mode & S_IFMT) === S_IFDIR, stamp, changedMs};
 	}
 
 	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */
