@@ -1,8 +1,7 @@
 /** Finds the hosts that hold internal locks on the local brick. Only a statedump shows them (GLUSTER.md G48). */
-import {mkdir, readdir, readFile, rm} from 'node:fs/promises';
+import {mkdir, readdir, readFile, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../system/errors.ts';
-import {replaceFileAsync} from '../system/util/replace-file.ts';
 import {pollUntil} from '../system/util/wait.ts';
 import {sendSignal, type VerifiedProcess} from './process.ts';
 
@@ -27,18 +26,20 @@ export const parseLockHolders = (statedump: string, grantedByMs: number): readon
 
 /**
  * Has the brick dump its inodes, and returns the result of `parseLockHolders`. Calls must not overlap.
- * @throws HekafsError HEKAFS_TIMEOUT or HEKAFS_NO_SPACE.
+ * @throws HekafsError HEKAFS_TIMEOUT, or the system error.
  */
 export const listLockHolders = async (
 	brick: VerifiedProcess,
 	runDirectory: string,
 	grantedByMs: number,
+	optionsFile = `/run/gluster/glusterdump.${brick.pid}.options`,
 ): Promise<readonly string[]> => {
 	const directory = join(runDirectory, 'statedump');
-	const optionsFile = `/run/gluster/glusterdump.${brick.pid}.options`;
 	try {
 		await mkdir(directory, {recursive: true, mode: 0o700});
-		await replaceFileAsync(optionsFile, `path=${directory}\ninode=yes\ninodectx=yes\n`);
+		// The user `gluster` can place a symbolic link in that directory.
+		await rm(optionsFile, {force: true});
+		await writeFile(optionsFile, `path=${directory}\ninode=yes\ninodectx=yes\n`, {flag: 'wx', mode: 0o600});
 		sendSignal(brick, 'SIGUSR1');
 		// The file gets this name when it is complete.
 		const name = await pollUntil(

@@ -1,5 +1,8 @@
+import * as fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
 import test from 'ava';
-import {parseLockHolders} from '../../../src/gluster/brick-locks.ts';
+import {listLockHolders, parseLockHolders} from '../../../src/gluster/brick-locks.ts';
 
 const NOON_MS = Date.parse('2027-01-03T12:00:00Z');
 
@@ -34,4 +37,17 @@ test("a flock in a statedump counts only on the overlay's own lock files", t => 
 	t.deepEqual(parse('/.hekafs/renames', lock), ['h2']);
 	for (const path of ['/lock', '/d/.hekafs/renames', '/.hekafs/writers.lock'])
 		t.deepEqual(parse(path, lock), []);
+});
+
+test("follows no symbolic link that the user gluster has placed in GlusterFS' run directory", async t => {
+	const run = fs.mkdtempSync(join(tmpdir(), 'hekafs-locks-'));
+	t.teardown(() => fs.rmSync(run, {recursive: true}));
+	const [victim, options] = [join(run, 'shadow'), join(run, 'options')];
+	fs.writeFileSync(victim, 'intact');
+	for (const suffix of ['', '.next']) fs.symlinkSync(victim, options + suffix);
+	fs.mkdirSync(join(run, 'statedump'));
+	fs.writeFileSync(join(run, 'statedump/brick.dump.1'), '');
+	const exited = {pid: process.pid, pidFile: '', startTicks: 'another process'};
+	t.deepEqual(await listLockHolders(exited, run, NOON_MS, options), []);
+	t.is(fs.readFileSync(victim, 'utf8'), 'intact');
 });
