@@ -139,7 +139,8 @@ const sendStream = async (response: ServerResponse, stream: AsyncGenerator<Buffe
 	const first = await stream.next();
 	response.writeHead(200, DOWNLOAD_HEADERS);
 	if (first.done !== true) response.write(first.value);
-	await pipeline(stream, response);
+	// `pipeline` leaves the stream open if it fails while the first chunk is still being sent.
+	await pipeline(stream, response).finally(async () => stream.return(undefined));
 };
 
 /** @throws HekafsError HEKAFS_PEER_INVALID, or as `readBody`. */

@@ -154,6 +154,31 @@ test('downloads a stream, and fails if its source does', async t => {
 	await t.throwsAsync(downloadStream(chunks, failure), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
+test('closes a stream whose receiver disconnects during the first chunk', async t => {
+	const receiver = new AbortController();
+	let isClosed = false;
+	async function* stream(): AsyncGenerator<Buffer> {
+		try {
+			// Far more than the sockets hold.
+			yield* Readable.from([Buffer.alloc(64 << 20)]);
+		} finally {
+			isClosed = true;
+		}
+	}
+	let sending: Promise<void> | undefined;
+	const handle = async (_request: object, send: unknown) => (sending = (send as DownloadSender)(stream()));
+	await using node = await startNode({seeds: {mirror: handle, brick: handle}});
+	const client = await createPeerClient(node.port);
+	const options = {
+		file: '/dev/null',
+		signal: receiver.signal,
+		onProgress: () => receiver.abort(new Error('cancelled')),
+	};
+	await t.throwsAsync(client.download(NODE_A, '/v1/peer/mirror', {filesystem: 'f', limitBytes: 1}, options));
+	await t.throwsAsync(sending!);
+	t.true(isClosed);
+});
+
 test('rejects a request of version 0.4.0 for a brick, whose digests differ', async t => {
 	await using node = await startNode();
 	const client = await createPeerClient(node.port);
