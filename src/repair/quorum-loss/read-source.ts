@@ -12,7 +12,7 @@ import {TRANSACTIONS} from '../../store/transaction/directory.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {readNames} from '../../system/posix/blocking.ts';
 import {type Errno, errnoName, getSystemCode, isErrno} from '../../system/posix/errno.ts';
-import {getFileType, S_IFREG, STATX} from '../../system/posix/statx.ts';
+import {getFileType, S_IFDIR, S_IFREG, STATX} from '../../system/posix/statx.ts';
 import {type BytePath, splitNames} from '../../system/util/byte-path.ts';
 import type {ChunkWriter} from '../brick-subprocess.ts';
 import {CREDIBILITY, encodeManifest, type ManifestEntry} from './manifest.ts';
@@ -45,6 +45,9 @@ const isHistoryPath = (path: BytePath): boolean => {
 	return top === METADATA_DIRECTORY && !OBSOLETE_METADATA.test(name);
 };
 
+const withoutCtime = ({attributes}: BrickEntry): Buffer =>
+	Buffer.from(attributes).fill(0, STATX.ctimeSec, STATX.mtimeSec);
+
 /** Reads an entry of a brick with the times that clients see. One without such times was never healed, and gets ctime 0. */
 const readReplica = (
 	path: BytePath,
@@ -59,7 +62,7 @@ const readReplica = (
 		);
 	const changelogs = isFile ? readXattrs(entry, BLAME_XATTR) : [];
 	return {
-		statx: statx ?? Buffer.from(entry.attributes).fill(0, STATX.ctimeSec, STATX.mtimeSec),
+		statx: statx ?? withoutCtime(entry),
 		isBlaming: changelogs.some(
 			({value}) => value.length === CHANGELOG_BYTES && value.readUInt32BE(CHANGELOG_OFFSETS.data) > 0,
 		),
@@ -67,10 +70,11 @@ const readReplica = (
 };
 
 /** Reads a brick or an extracted backup. */
-function* readDirectory(
+export function* readDirectory(
 	root: string,
 	part: TreePart | 'backup',
 	listeners: SourceListeners,
+	readUserXattrs = (entry: BrickEntry) => readXattrs(entry, USER_XATTR),
 ): Generator<SurvivingEntry> {
 	const reportUnreadable = (path: BytePath, code: string): void => {
 		if (!DAMAGE.includes(code))
@@ -83,14 +87,16 @@ function* readDirectory(
 		try {
 			// An entry cannot be skipped once it was yielded, so its content is read twice.
 			for (const _ of readContent(entry));
-			const xattrs = readXattrs(entry, USER_XATTR);
+			const xattrs = readUserXattrs(entry);
 			const replica = part === 'backup' ? {} : readReplica(path, entry, listeners);
 			return {path, statx: entry.attributes, xattrs, content: readContent(entry), ...replica};
 		} catch (error) {
 			const code = getSystemCode(error);
 			if (code === undefined || error instanceof HekafsError) throw error;
 			reportUnreadable(path, code);
-			return undefined;
+			// The entries of a directory follow. Without it, tar would create one that every user can read.
+			const isDirectory = getFileType(entry.attributes) === S_IFDIR;
+			return isDirectory ? {path, statx: withoutCtime(entry), xattrs: [], content: []} : undefined;
 		}
 	};
 	for (const [path, entry] of walkTree(root, {

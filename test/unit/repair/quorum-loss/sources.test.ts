@@ -5,10 +5,12 @@ import test from 'ava';
 import {machineReasonFor} from '../../../../src/cluster/identity/reasons.ts';
 import {CREDIBILITY} from '../../../../src/repair/quorum-loss/manifest.ts';
 import {decodeManifest} from '../../../../src/repair/quorum-loss/protocol.ts';
-import {archiveSource, scanSource} from '../../../../src/repair/quorum-loss/read-source.ts';
+import {archiveSource, readDirectory, scanSource} from '../../../../src/repair/quorum-loss/read-source.ts';
 import {Recovery, type RecoveryOptions} from '../../../../src/repair/quorum-loss/recovery.ts';
 import {identifyArchived, surveySources} from '../../../../src/repair/quorum-loss/sources.ts';
 import {requireSpace} from '../../../../src/repair/quorum-loss/space.ts';
+import {toScannedFile} from '../../../../src/store/backup/scan.ts';
+import {systemError} from '../../../../src/system/posix/errno.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';
 import {uuidOf} from '../../../support/sets.ts';
@@ -85,6 +87,30 @@ test('refuses to archive a brick in which a file is written or removed meanwhile
 			message: new RegExp(`^"${name}" changed`),
 		});
 	}
+});
+
+test('a directory whose extended attributes are damaged retains its mode and its entries', t => {
+	const brick = new ScratchMirror(t);
+	for (const name of ['private/damaged', 'private/key']) brick.write(name, 'x');
+	fs.chmodSync(brick.at('private'), 0o700);
+	const damaged = ['private', 'private/damaged'].map(name => fs.statSync(brick.at(name)).ino);
+	const defects: string[] = [];
+	const listeners = {onDefect: (defect: string) => defects.push(defect), onChanged: () => t.fail()};
+	const entries = [
+		...readDirectory(brick.tree, 'brick', listeners, ({fd}) => {
+			if (damaged.includes(fs.fstatSync(fd).ino)) throw systemError('EUCLEAN', 'listxattr');
+			return [];
+		}),
+	];
+	t.deepEqual(
+		entries.map(({path}) => path),
+		['', 'private', 'private/key'],
+	);
+	t.is(toScannedFile(entries[1]!.statx).mode, 0o700);
+	t.deepEqual(defects.slice(0, 2), [
+		'"private" is unreadable (EUCLEAN)',
+		'"private/damaged" is unreadable (EUCLEAN)',
+	]);
 });
 
 test('refuses a source whose copies do not fit on the disk', async t => {
