@@ -13,7 +13,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {readNames} from '../../system/posix/blocking.ts';
 import {type Errno, errnoName, getSystemCode, isErrno} from '../../system/posix/errno.ts';
 import {getFileType, S_IFDIR, S_IFREG, STATX} from '../../system/posix/statx.ts';
-import {type BytePath, splitNames} from '../../system/util/byte-path.ts';
+import {type BytePath, getParentPath, splitNames} from '../../system/util/byte-path.ts';
 import type {ChunkWriter} from '../brick-subprocess.ts';
 import {CREDIBILITY, encodeManifest, type ManifestEntry} from './manifest.ts';
 import type {SourceKind, SourceSummary, TreePart} from './protocol.ts';
@@ -99,10 +99,10 @@ export function* readDirectory(
 			return isDirectory ? {path, statx: withoutCtime(entry), xattrs: [], content: []} : undefined;
 		}
 	};
-	for (const [path, entry] of walkTree(root, {
-		includes: part === 'history' ? isHistoryPath : isUserPath,
-		onError,
-	})) {
+	// A directory whose path is too long is omitted, and its depth could exhaust the stack.
+	const includes = (path: BytePath): boolean =>
+		getParentPath(path).length <= PATH_BYTES_MAX && (part === 'history' ? isHistoryPath : isUserPath)(path);
+	for (const [path, entry] of walkTree(root, {includes, onError})) {
 		const found = read(path, entry);
 		if (found !== undefined) yield found;
 		const isFile = getFileType(entry.attributes) === S_IFREG;

@@ -1,4 +1,5 @@
 /** Reading bricks and mirrors, and the checks that precede a recovery. */
+import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
@@ -118,6 +119,15 @@ test('refuses a source whose copies do not fit on the disk', async t => {
 	const {bsize, blocks} = fs.statfsSync(tree);
 	await t.notThrowsAsync(requireSpace([tree, join(tree, 'missing')], {entries: 1, bytes: 1}));
 	await t.throwsAsync(requireSpace([tree], {entries: 1, bytes: bsize * blocks}), {code: 'HEKAFS_NO_SPACE'});
+});
+
+test('omits a tree that is too deep to be restored, without descending into it', async t => {
+	const {tree} = new ScratchMirror(t);
+	// Unlike Node.js, mkdir(1) and rm(1) handle paths beyond PATH_MAX.
+	execFileSync('mkdir', ['-p', 'a/'.repeat(6000)], {cwd: tree});
+	const summary = await scanSource(tree, 'brick').finally(() => execFileSync('rm', ['-r', join(tree, 'a')]));
+	t.is(summary.omitted, 1);
+	t.regex(summary.defects[0]!, /is too long$/);
 });
 
 test('refuses every kind of recovery on a clone', async t => {
