@@ -103,7 +103,7 @@ export class Controller {
 	constructor(options: ControllerOptions) {
 		this.#options = options;
 		this.#readSource = new ReadSourceSelector(options.node);
-		this.#heals = new HealCounter(options.repair);
+		this.#heals = new HealCounter(options.repair, text => options.node.ports.log(text));
 		this.quorum = new HealedQuorum(options.node, () => {
 			this.#heals.expedite();
 			this.#startTick();

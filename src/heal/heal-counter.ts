@@ -10,6 +10,8 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {type ControllerState} from './controller-state.ts';
 import {localServerUuid} from './local-brick.ts';
 import {type HealSummary} from './ports.ts';
+import {describeErrorInline} from '../system/errors.ts';
+import {getSystemCode} from '../system/posix/errno.ts';
 import {times} from '../system/times.ts';
 
 /** Minimum interval while heals are pending, unless they may have ended. */
@@ -84,10 +86,16 @@ export class HealCounter {
 	/** The debounced result; undefined while unknown. */
 	#result: HealSummary | undefined;
 	#isOutdated = false;
+	#lastLogged = '';
 	readonly #repair: UnblamedRepair;
+	readonly #log: (text: string) => void;
 
-	constructor(repair: UnblamedRepair = async () => Promise.resolve(0)) {
+	constructor(
+		repair: UnblamedRepair = async () => Promise.resolve(0),
+		log: (text: string) => void = () => undefined,
+	) {
 		this.#repair = repair;
+		this.#log = log;
 	}
 
 	/**
@@ -184,7 +192,8 @@ export class HealCounter {
 			this.#isHealing = counted.pending > 0 && counted.unreachable === 0 && this.#result?.pending !== 0;
 			const heals = isClean(counted) ? {...counted, pending: await this.#repair(set)} : counted;
 			return invalidations === this.#invalidations && this.#record(heals, now(), now() - startMs);
-		} catch {
+		} catch (error) {
+			this.#logUnexpected(error);
 			// An unknown count must remove the `healthy` sentinel too.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;
 			const known = this.#result !== undefined;
@@ -193,6 +202,14 @@ export class HealCounter {
 		} finally {
 			this.#running = false;
 		}
+	}
+
+	/** A HekafsError or a system error is routine while servers are down. Node.js' own codes begin with `ERR_`. */
+	#logUnexpected(error: unknown): void {
+		const text = `cannot count pending heals: ${describeErrorInline(error)}`;
+		if (getSystemCode(error)?.startsWith('ERR_') === false || text === this.#lastLogged) return;
+		this.#log(text);
+		this.#lastLogged = text;
 	}
 
 	/**

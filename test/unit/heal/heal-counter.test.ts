@@ -1,6 +1,8 @@
 import test from 'ava';
 import {HealCounter} from '../../../src/heal/heal-counter.ts';
 import {type HealSummary} from '../../../src/heal/ports.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
+import {systemError} from '../../../src/system/posix/errno.ts';
 import {setOf} from '../../support/sample-set.ts';
 
 const SET = setOf(1, 1, 2, 3);
@@ -250,4 +252,13 @@ test('does not count early while a server is down, a node is not ready, or the r
 	const healthy = new HealCounter();
 	healthy.assumeClean(0);
 	t.false(await countsEarly(healthy, 60_000, busy));
+});
+
+test('logs a programming error of a count once, and no expected failure', async t => {
+	const logged: string[] = [];
+	const counter = new HealCounter(undefined, text => logged.push(text));
+	const bug = new TypeError('not a function');
+	const errors = [new HekafsError('HEKAFS_TIMEOUT', 'slow'), systemError('EIO', 'readdir'), bug, bug];
+	for (const [i, error] of errors.entries()) await countAt(counter, i * 2000, error);
+	t.deepEqual(logged, ['cannot count pending heals: not a function']);
 });
