@@ -206,11 +206,11 @@ export const checkProgram = async function* (
 };
 
 /** Checks the filesystem of an existing brick. The mirror does not need to survive a power failure. */
-export const checkBrickFilesystem = function* ({
-	path,
-	type,
-	blockBytes,
-}: MeasuredFilesystem): Generator<Finding> {
+export const checkBrickFilesystem = function* (
+	{path, type, blockBytes}: MeasuredFilesystem,
+	state: MachineContext['state'],
+): Generator<Finding> {
+	if (state.value?.brick == null) return;
 	if (type === 'btrfs')
 		yield createFinding(
 			'brick-not-durable',
@@ -226,6 +226,18 @@ export const checkBrickFilesystem = function* ({
 		);
 };
 
+/** Builds the finding for a filesystem without `trusted.*` attributes. Unmounting is advised only if it is empty. */
+export const noXattrsFinding = async (
+	{path, type}: MeasuredFilesystem,
+	isMount: boolean,
+): Promise<Finding> => {
+	const listing = isMount ? await runDiagnosticCommand('ls', ['-A', '--', path]) : undefined;
+	const text = `${path} is on ${type}, which does not support trusted.* extended attributes`;
+	return createFinding('no-trusted-xattrs', path, text, {
+		command: listing?.exitCode === 0 && listing.stdout === '' ? `umount ${quoteWord(path)}` : null,
+	});
+};
+
 const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, import.meta.url));
 
 /** Checks that the brick directory supports the `trusted.*` attributes that GlusterFS needs. */
@@ -234,17 +246,13 @@ const checkBrickDirectory = async function* ({
 	state,
 }: MachineContext): AsyncGenerator<Finding> {
 	const disk = await statFilesystem(brickDir);
-	const {path, type} = disk;
-	if (state.value?.brick != null) yield* checkBrickFilesystem(disk);
+	const {path} = disk;
+	yield* checkBrickFilesystem(disk, state);
 	const {exitCode, stderr} = await runDiagnosticCommand(process.execPath, [TRY_XATTR, path]);
 	if (exitCode === 0) return;
 	if (exitCode !== 1) throw new Error(stderr.trim() || `cannot test ${path}`);
 	const isMount = path === brickDir && readMountTable().some(mount => mount.mountPoint.toString() === path);
-	const isEmptyMount = isMount && (await runDiagnosticCommand('ls', ['-A', '--', path])).stdout === '';
-	const text = `${path} is on ${type}, which does not support trusted.* extended attributes`;
-	yield createFinding('no-trusted-xattrs', path, text, {
-		command: isEmptyMount ? `umount ${quoteWord(path)}` : null,
-	});
+	yield await noXattrsFinding(disk, isMount);
 };
 
 /** Reports the files with oversized attributes that the last scrub has found. This node may not have their names. */
@@ -278,6 +286,13 @@ const isDead = async (mountPoint: string): Promise<boolean> => {
 	return result !== undefined && result.exitCode !== 0;
 };
 
+/** Builds the finding for an unused mount. `pid` is the process that serves it, if any. */
+export const staleMountFinding = (path: string, pid: number | null): Finding => {
+	const text = `${path} is mounted, but hekafsd does not use it${pid === null ? ', and no process serves it' : ` (process ${pid})`}`;
+	const command = `umount -l ${quoteWord(path)}${pid === null ? '' : `; kill ${pid}`}`;
+	return createFinding('mount-leftover', path, text, {command});
+};
+
 /** Finds private mounts that are not in use, and overlays whose hekafsd has exited. */
 const checkStaleMounts = async function* ({
 	config: {run, mountpoint},
@@ -302,9 +317,7 @@ const checkStaleMounts = async function* ({
 		// hekafsd may have mounted a newer generation since it sent its report, and repairs use mounts of their own.
 		const isNewer = path.startsWith(generations) && Number(path.slice(generations.length)) > generation;
 		if (pid !== null && (isNewer || path.startsWith(repairs))) continue;
-		const text = `${path} is mounted, but hekafsd does not use it${pid === null ? ', and no process serves it' : ` (process ${pid})`}`;
-		const command = `umount -l ${quoteWord(path)}${pid === null ? '' : `; kill ${pid}`}`;
-		yield createFinding('mount-leftover', path, text, {command});
+		yield staleMountFinding(path, pid);
 	}
 };
 

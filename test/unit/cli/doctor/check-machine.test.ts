@@ -13,10 +13,13 @@ import {
 	checkSettings,
 	checkSpace,
 	type MeasuredFilesystem,
+	noXattrsFinding,
 	runCheck,
+	staleMountFinding,
 } from '../../../../src/cli/doctor/check-machine.ts';
 import {type Finding} from '../../../../src/cli/doctor/finding.ts';
 import {explainNoReport} from '../../../../src/cli/doctor/observe-daemon.ts';
+import {type NodeState} from '../../../../src/membership/node-state.ts';
 import {type ScrubResult} from '../../../../src/membership/scrub-result.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
 import {asObserved, asUnobserved, doctorReport, HEALTHY} from '../../../support/doctor-observations.ts';
@@ -45,9 +48,13 @@ const DISK: MeasuredFilesystem = {
 	freeInodes: 1e6,
 };
 
+// The casts: the checks read only whether there is a brick.
+const SERVER = asObserved({brick: {}} as NodeState);
+const CLIENT = asObserved({brick: null} as NodeState);
+
 test('a check that fails retains its findings, and is incomplete', async t => {
 	const items = await runCheck('xattr', 'label', function* () {
-		yield* checkBrickFilesystem({...DISK, type: 'btrfs'});
+		yield* checkBrickFilesystem({...DISK, type: 'btrfs'}, SERVER);
 		throw new Error('broken');
 	});
 	t.like(items, [{code: 'brick-not-durable'}, {check: 'xattr', text: 'label: broken'}]);
@@ -153,11 +160,32 @@ test('an exposed key is restricted, and rotated if hekafsd runs', async t => {
 	t.is((await loadKeys(state, {...HEALTHY, report: asUnobserved('x')})).item?.remedy.command, restrict);
 });
 
-test('warns of a brick on btrfs or on ext4 with small blocks', async t => {
-	t.is(await summarize(checkBrickFilesystem(DISK)), '');
-	t.is(await summarize(checkBrickFilesystem({...DISK, type: 'btrfs'})), 'brick-not-durable: null');
-	t.is(await summarize(checkBrickFilesystem({...DISK, blockBytes: 1024})), 'brick-blocks-small: null');
-	t.is(await summarize(checkBrickFilesystem({...DISK, type: 'xfs', blockBytes: 1024})), '');
+test('warns of btrfs and of ext4 with small blocks, but only on a config server', async t => {
+	for (const [changes, expected] of [
+		[{}, ''],
+		[{type: 'btrfs'}, 'brick-not-durable: null'],
+		[{blockBytes: 1024}, 'brick-blocks-small: null'],
+		[{type: 'xfs', blockBytes: 1024}, ''],
+	] as const) {
+		t.is(await summarize(checkBrickFilesystem({...DISK, ...changes}, SERVER)), expected);
+		t.is(await summarize(checkBrickFilesystem({...DISK, ...changes}, CLIENT)), '');
+	}
+});
+
+test('advises to unmount a filesystem without xattrs only if it is known to be empty', async t => {
+	const path = makeDirectory(t);
+	const advise = async (directory: string, isMount: boolean): Promise<string | null> =>
+		(await noXattrsFinding({...DISK, path: directory}, isMount)).remedy.command;
+	t.is(await advise(path, true), `umount ${path}`);
+	t.is(await advise(path, false), null);
+	t.is(await advise(join(path, 'unreadable'), true), null);
+	fs.writeFileSync(join(path, '.hidden'), '');
+	t.is(await advise(path, true), null);
+});
+
+test('unmounts a stale mount and kills its process', t => {
+	t.is(staleMountFinding('/m', null).remedy.command, 'umount -l /m');
+	t.is(staleMountFinding('/m', 12).remedy.command, 'umount -l /m; kill 12');
 });
 
 test('counts the files with oversized attributes that it cannot name', async t => {
