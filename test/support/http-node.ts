@@ -40,6 +40,7 @@ export const REPORT: StatusReport = {
 	backend: 'gluster',
 	filesystemId: FILESYSTEM,
 	set: SET,
+	closed: 0,
 	serving: true,
 	brick: {running: true, port: 24_100, epoch: FIRST_EPOCH},
 	gate: {state: 'open', generation: 1 as Generation, since: '2026-01-02T03:00:00.000Z'},

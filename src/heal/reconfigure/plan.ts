@@ -268,9 +268,7 @@ export const warnAboutSize = (set: ServerSet): readonly string[] => {
 
 /** Returns an attempt number above all known attempts to change this server set. */
 export const nextAttempt = (observation: ClusterObservation): number => {
-	const reported = [...observation.answers.values()].map(a =>
-		a.kind === 'report' ? (a.report.closed ?? 0) : 0,
-	);
+	const reported = [...observation.answers.values()].map(a => (a.kind === 'report' ? a.report.closed : 0));
 	return nextAttemptAbove(Math.max(observation.state?.closed ?? 0, ...reported), observation.self.uuid);
 };
 
