@@ -4,7 +4,7 @@ import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {type GateReader} from '../../membership/gate.ts';
 import {RESERVE_BYTES} from '../../membership/space.ts';
 import {type TreeQuota} from '../../store/mirror/quota.ts';
-import {getSize} from '../../store/mirror/record.ts';
+import {countLinks, getSize} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {RENAME} from '../../system/posix/names.ts';
@@ -101,7 +101,16 @@ export const withSpaceReserve = (
 interface ResizedFile {
 	readonly nodeid: number;
 	readonly fh?: number | undefined;
+	readonly addedLinks?: number;
 }
+
+/** The mirror has a copy for each name, so a file uses the product of these. */
+interface FileUsage {
+	readonly size: number;
+	readonly links: number;
+}
+
+const toUsage = (statx: Buffer): FileUsage => ({size: getSize(statx), links: Math.max(1, countLinks(statx))});
 
 /**
  * Stage that fails growth beyond the quota with EDQUOT, and shows the quota in statfs(2).
@@ -127,20 +136,19 @@ export const withQuota = (
 		handles.setPayload(fh, Buffer.from(String(bytes)));
 	};
 
-	/** Returns a file's size. With a handle, that needs no request to the servers. */
-	const readSize = (caller: Caller, {nodeid, fh}: ResizedFile): number => {
+	/** With a handle, this needs no request to the servers. */
+	const readUsage = (caller: Caller, {nodeid, fh}: ResizedFile): FileUsage | Errno => {
 		const staged = fh === undefined ? undefined : staging.get(fh);
-		if (staged?.hasContent === true) return staged.size;
 		const handle = fh === undefined ? undefined : handles.pin(fh);
 		if (handle && reopener.unpinAfter(handle, () => statCached(handle.fd, statx)) === 0)
-			return getSize(statx);
+			return {...toUsage(statx), ...(staged?.hasContent === true && {size: staged.size})};
 		const reply = ops.getattr(caller, nodeid, fh);
-		return isErrno(reply) ? reply : getSize(reply.statx);
+		return isErrno(reply) ? reply : toUsage(reply.statx);
 	};
 
 	/**
 	 * Runs a request that changes the usage. Growth counts from before the request, so that concurrent ones see it.
-	 * @param resize Maps the file's size to the size that it has afterwards, under all its names that are concerned.
+	 * @param resize Maps the file's size to the size that it has afterwards.
 	 */
 	const change = <T>(
 		caller: Caller,
@@ -149,21 +157,22 @@ export const withQuota = (
 		run: () => T | Errno,
 	): T | Errno => {
 		if (!isEnforced()) return run();
-		const before = readSize(caller, file);
-		if (isErrno(before)) return before;
-		const after = resize(before);
-		const growth = Math.max(0, after - before);
+		const usage = readUsage(caller, file);
+		if (isErrno(usage)) return usage;
+		const [before, after] = [usage.size, resize(usage.size)];
+		const difference = after * (usage.links + (file.addedLinks ?? 0)) - before * usage.links;
+		const growth = Math.max(0, difference);
 		const fits = after <= quota.limitBytes! && (guard.isResent() || quota.hasRoomFor(growth));
 		if (growth > 0 && !fits && after > getAllowance(file.fh)) return Errno.EDQUOT;
 		quota.add(growth);
 		const result = run();
-		quota.add(isErrno(result) ? -growth : Math.min(0, after - before));
+		quota.add(isErrno(result) ? -growth : Math.min(0, difference));
 		if (after < before && file.fh !== undefined && !isErrno(result)) allow(file.fh, before);
 		return result;
 	};
 	const extendTo = (end: bigint) => (size: number) => Math.max(size, Number(end));
 
-	/** Runs a request that discards a file's content. */
+	/** Runs a request that removes a name. */
 	const discard = <T>(run: () => T): T => {
 		ctx.formerSize = 0;
 		const result = run();
@@ -179,23 +188,22 @@ export const withQuota = (
 			return result;
 		},
 		symlink: (...args) => (isFull() ? Errno.EDQUOT : ops.symlink(...args)),
-		// The mirror has a copy for each name.
 		link: (caller, nodeid, ...rest) =>
-			change(
-				caller,
-				{nodeid},
-				size => 2 * size,
-				() => ops.link(caller, nodeid, ...rest),
-			),
+			change(caller, {nodeid, addedLinks: 1}, extendTo(0n), () => ops.link(caller, nodeid, ...rest)),
 		unlink: (...args) => discard(() => ops.unlink(...args)),
 		rename: (...args) =>
 			(args[5] & RENAME.EXCHANGE) === 0 ? discard(() => ops.rename(...args)) : ops.rename(...args),
 		open(caller, nodeid, flags, kill) {
 			if ((flags & O.TRUNC) === 0) return ops.open(caller, nodeid, flags, kill);
-			const size = isFull() ? readSize(caller, {nodeid}) : Infinity;
-			if (size < SAVE_MAX_BYTES) return isErrno(size) ? size : Errno.EDQUOT;
-			const result = discard(() => ops.open(caller, nodeid, flags, kill));
-			if (!isErrno(result)) allow(result.fh, ctx.formerSize);
+			const before = isFull() ? readUsage(caller, {nodeid}) : undefined;
+			if (isErrno(before)) return before;
+			if (before !== undefined && before.size < SAVE_MAX_BYTES) return Errno.EDQUOT;
+			const result = ops.open(caller, nodeid, flags, kill);
+			if (isErrno(result)) return result;
+			const {formerSize} = ctx;
+			const after = readUsage(caller, {nodeid, fh: result.fh});
+			quota.add(-formerSize * (isErrno(after) ? 1 : after.links));
+			allow(result.fh, formerSize);
 			return result;
 		},
 		setattr(caller, nodeid, attributes) {

@@ -140,3 +140,12 @@ test('a closed gate gives EROFS although the quota is full', t => {
 	gate.set({...gate.view(), state: 'refusing'});
 	t.deepEqual([truncate('f', 2), open('f', O.TRUNC)], [Errno.EROFS, Errno.EROFS]);
 });
+
+test('counts a change of size once for each hard link', t => {
+	const {ops, quota, find, truncate, open, writeUpTo} = setUp(t, {f: MIB});
+	for (const name of ['a', 'b', 'c']) ops.link(CALLER, find('f'), ROOT_NODEID, cstring(name));
+	t.deepEqual([truncate('f', 3 * MIB), writeUpTo('f', open('f', 0), 3 * MIB)], [EDQUOT, EDQUOT]);
+	t.deepEqual([truncate('f', 2 * MIB), quota.usedBytes], [0, LIMIT]);
+	open('a', O.TRUNC);
+	t.is(quota.usedBytes, 0);
+});
