@@ -136,10 +136,10 @@ export const withQuota = (
 		handles.setPayload(fh, Buffer.from(String(bytes)));
 	};
 
-	/** With a handle, this needs no request to the servers. */
-	const readUsage = (caller: Caller, {nodeid, fh}: ResizedFile): FileUsage | Errno => {
+	/** @param isCached Whether to use the handle's last known attributes, which need no request to the servers. */
+	const readUsage = (caller: Caller, {nodeid, fh}: ResizedFile, isCached = true): FileUsage | Errno => {
 		const staged = fh === undefined ? undefined : staging.get(fh);
-		const handle = fh === undefined ? undefined : handles.pin(fh);
+		const handle = fh === undefined || !isCached ? undefined : handles.pin(fh);
 		if (handle && reopener.unpinAfter(handle, () => statCached(handle.fd, statx)) === 0)
 			return {...toUsage(statx), ...(staged?.hasContent === true && {size: staged.size})};
 		const reply = ops.getattr(caller, nodeid, fh);
@@ -155,15 +155,18 @@ export const withQuota = (
 		file: ResizedFile,
 		resize: (size: number) => number,
 		run: () => T | Errno,
+		isCached = file.fh !== undefined,
 	): T | Errno => {
 		if (!isEnforced()) return run();
-		const usage = readUsage(caller, file);
+		const usage = readUsage(caller, file, isCached);
 		if (isErrno(usage)) return usage;
 		const [before, after] = [usage.size, resize(usage.size)];
 		const difference = after * (usage.links + (file.addedLinks ?? 0)) - before * usage.links;
 		const growth = Math.max(0, difference);
 		const fits = after <= quota.limitBytes! && (guard.isResent() || quota.hasRoomFor(growth));
-		if (growth > 0 && !fits && after > getAllowance(file.fh)) return Errno.EDQUOT;
+		// Another node may have extended the file since its size was cached.
+		if (growth > 0 && !fits && after > getAllowance(file.fh))
+			return isCached ? change(caller, file, resize, run, false) : Errno.EDQUOT;
 		quota.add(growth);
 		const result = run();
 		quota.add(isErrno(result) ? -growth : Math.min(0, difference));

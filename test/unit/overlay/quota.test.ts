@@ -6,9 +6,11 @@ import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry} from '../../../src/fuse/filesystem.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {withQuota} from '../../../src/overlay/stages/space-reserve.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
@@ -88,7 +90,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 	const writeUpTo = (name: string, fh: number, size: number, flags = 0): number =>
 		toStatus(ops.write(CALLER, find(name), fh, BigInt(size - 1), flags, Buffer.from('x'), false));
 	const sizeOf = (name: string): number => fs.statSync(join(directory, name)).size;
-	return {ops, gate, quota, find, truncate, open, writeUpTo, sizeOf};
+	return {ops, tables, gate, quota, find, truncate, open, writeUpTo, sizeOf};
 };
 
 test('refuses every way to grow beyond the quota, including holes', t => {
@@ -148,4 +150,20 @@ test('counts a change of size once for each hard link', t => {
 	t.deepEqual([truncate('f', 2 * MIB), quota.usedBytes], [0, LIMIT]);
 	open('a', O.TRUNC);
 	t.is(quota.usedBytes, 0);
+});
+
+test('at a full quota, overwrites and shrinks a file that another node has extended', t => {
+	const {ops, tables, find, open} = setUp(t, {f: LIMIT});
+	// Cast: a partial fake, whose cached attributes stay those of an empty file.
+	const ctx = {
+		guard: {isResent: () => false},
+		handles: tables.handles,
+		reopener: {unpinAfter: () => 0},
+		statx: Buffer.alloc(STATX_SIZE),
+	} as unknown as ThreadContext;
+	const [stale, nodeid, fh] = [withQuota(ops, ctx, tables), find('f'), open('f', 0)];
+	const writeAt = (offset: number): number =>
+		stale.write(CALLER, nodeid, fh, BigInt(offset), 0, Buffer.from('x'), false);
+	t.deepEqual([writeAt(MIB), writeAt(LIMIT)], [1, EDQUOT]);
+	t.is(toStatus(stale.setattr(CALLER, nodeid, {...EMPTY_SETATTR, fh, size: BigInt(MIB)})), 0);
 });
