@@ -13,6 +13,7 @@ import {statCached} from '../inode-resolver.ts';
 import {opensForWriting} from '../mutating.ts';
 import {COPY_MAX_BYTES} from '../passthrough/data.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {resolvePath} from '../tables/inode-table.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
 /** A file that is already open may grow to this size without space, so that a save in progress completes. */
@@ -208,6 +209,12 @@ export const withQuota = (
 			quota.add(-formerSize * (isErrno(after) ? 1 : after.links));
 			allow(result.fh, formerSize);
 			return result;
+		},
+		release(caller, nodeid, fh, owner) {
+			// Rejected content has been counted, and only an update of the mirror corrects the usage.
+			if (quota.limitBytes !== undefined && staging.get(fh)?.dirty === true)
+				ctx.dirtyQueue.noteFile(ctx.inoOf(nodeid), resolvePath(ctx.inodes, {nodeid}));
+			ops.release(caller, nodeid, fh, owner);
 		},
 		setattr(caller, nodeid, attributes) {
 			const {size, fh} = attributes;

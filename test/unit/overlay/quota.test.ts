@@ -9,6 +9,7 @@ import {type Generation} from '../../../src/membership/ids.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
+import {sendResult} from '../../../src/overlay/main-thread-call.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {withQuota} from '../../../src/overlay/stages/space-reserve.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
@@ -32,7 +33,7 @@ const GENERATION = 1 as Generation;
 
 const toStatus = (result: unknown): number => (isErrno(result) ? result : 0);
 
-/** Creates the operations on a directory with files of these sizes. */
+/** Creates the operations on a directory with files of these sizes. A `*.conf` file must end with `x`. */
 const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-quota-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
@@ -42,6 +43,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 	const {quota} = tables;
 	quota.setLimit(LIMIT);
 	quota.setUsageKnown(true);
+	tables.patterns.publish(['*.conf']);
 	for (const [name, size] of Object.entries(sizes)) {
 		fs.writeFileSync(join(directory, name), '');
 		fs.truncateSync(join(directory, name), size);
@@ -70,7 +72,10 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 		mirrorDirectory: undefined,
 		onControl: noop,
 		onDisconnect: noop,
-		onValidation: undefined,
+		onValidation: message => {
+			const isRejected = message.kind === 'check' && message.request.content.at(-1) !== 'x'.charCodeAt(0);
+			if ('replyBuffer' in message) sendResult(message.replyBuffer, isRejected ? Errno.ECANCELED : 0);
+		},
 	});
 	const find = (name: string): number => (ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry).nodeid;
 	const truncate = (name: string, size: number, fh?: number): number =>
@@ -90,7 +95,12 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 	const writeUpTo = (name: string, fh: number, size: number, flags = 0): number =>
 		toStatus(ops.write(CALLER, find(name), fh, BigInt(size - 1), flags, Buffer.from('x'), false));
 	const sizeOf = (name: string): number => fs.statSync(join(directory, name)).size;
-	return {ops, tables, gate, quota, find, truncate, open, writeUpTo, sizeOf};
+	const close = (name: string, fh: number): number => {
+		const result = ops.flush(CALLER, find(name), fh, 0n);
+		ops.release(CALLER, find(name), fh, undefined);
+		return result;
+	};
+	return {ops, tables, gate, quota, find, truncate, open, writeUpTo, close, sizeOf};
 };
 
 test('refuses every way to grow beyond the quota, including holes', t => {
@@ -166,4 +176,21 @@ test('at a full quota, overwrites and shrinks a file that another node has exten
 		stale.write(CALLER, nodeid, fh, BigInt(offset), 0, Buffer.from('x'), false);
 	t.deepEqual([writeAt(MIB), writeAt(LIMIT)], [1, EDQUOT]);
 	t.is(toStatus(stale.setattr(CALLER, nodeid, {...EMPTY_SETATTR, fh, size: BigInt(MIB)})), 0);
+});
+
+test('applies the quota to staged content, and counts a commit once', t => {
+	const {quota, open, writeUpTo, close, sizeOf} = setUp(t, {a: LIMIT - 3 * MIB, 'f.conf': MIB});
+	const fh = open('f.conf', O.TRUNC);
+	const results = [2 * MIB, 3 * MIB, 3 * MIB + 1].map(size => writeUpTo('f.conf', fh, size));
+	t.deepEqual([results, sizeOf('f.conf')], [[0, 0, EDQUOT], MIB]);
+	t.deepEqual([close('f.conf', fh), sizeOf('f.conf'), quota.usedBytes], [0, 3 * MIB, LIMIT]);
+});
+
+test('has the mirror correct the usage after rejected content', t => {
+	const {tables, truncate, open, close, sizeOf} = setUp(t, {'f.conf': 1});
+	const {head} = tables.dirtyQueue;
+	const fh = open('f.conf', 0);
+	t.deepEqual([truncate('f.conf', MIB, fh), close('f.conf', fh), sizeOf('f.conf')], [0, Errno.ECANCELED, 1]);
+	const paths = tables.dirtyQueue.readFrom(head)?.changes.map(({path}) => String(path));
+	t.deepEqual(paths, ['f.conf']);
 });
