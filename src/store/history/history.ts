@@ -324,9 +324,12 @@ export class History {
 		this.#task?.wake();
 	}
 
-	/** Call after a purge by any node. The purge has missed the unwritten events if it could not reach this node. */
+	/**
+	 * Call after a purge by any node. If the purge could not reach this node, it has missed the events that were unwritten
+	 * then, which may have been written since.
+	 */
 	notePurge(): void {
-		if (this.#writer.pendingBytes > 0) this.requestCheck();
+		if (this.#writer.pendingBytes + this.#uncheckedBytes > 0) this.requestCheck();
 	}
 
 	/** Schedules a scan of the whole tree. Call after a change that bypassed the overlay. */

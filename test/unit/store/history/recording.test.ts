@@ -485,25 +485,27 @@ for (const hours of [2, -2])
 		t.deepEqual([await isStepped(600_000), await isStepped(0)], [true, false]);
 	});
 
-test('erases the content that an unreachable writer had deferred during a purge', async t => {
-	const {state, history, write, record, load} = setUp(t);
-	write('f', 'one');
-	history.start();
-	await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT);
-	const inode = findCurrentInode(await load(), assumeBytePath('f'))!;
-	state.isAnnounced = () => true;
-	record(file(inode, 'secret'), file(inode, 'one'));
-	const other = createWriter(state.volume, B);
-	const timeMs = (await history.now()) + 1;
-	other.add({atMs: timeMs, changes: [{kind: 'purge', path: assumeBytePath('f'), timeMs}]});
-	await other.flush();
-	history.notePurge();
-	const countPurged = async (): Promise<number> => {
-		const versions = await history.read(0, async ({timelines}) =>
-			Promise.resolve(timelines.inodes.get(inode)!),
-		);
-		return versions.filter(({content}) => content === 'purged').length;
-	};
-	await pollUntil(() => state.volume.listFiles().some(name => /^checkpoint\.\d+\.log$/.test(name)), WAIT);
-	t.is(await countPurged(), 2);
-});
+for (const isWritten of [false, true])
+	test(`erases the content that an unreachable writer ${isWritten ? 'writes just after' : 'defers during'} a purge`, async t => {
+		const {state, history, write, record, load} = setUp(t);
+		write('f', 'one');
+		history.start();
+		await pollUntil(() => state.volume.listFiles().includes('summary.json'), WAIT);
+		const inode = findCurrentInode(await load(), assumeBytePath('f'))!;
+		state.isAnnounced = () => true;
+		record(file(inode, 'secret'), file(inode, 'one'));
+		const other = createWriter(state.volume, B);
+		const timeMs = (await history.now()) + 1;
+		other.add({atMs: timeMs, changes: [{kind: 'purge', path: assumeBytePath('f'), timeMs}]});
+		await other.flush();
+		if (isWritten) await history.flush();
+		history.notePurge();
+		const countPurged = async (): Promise<number> => {
+			const versions = await history.read(0, async ({timelines}) =>
+				Promise.resolve(timelines.inodes.get(inode)!),
+			);
+			return versions.filter(({content}) => content === 'purged').length;
+		};
+		await pollUntil(() => state.volume.listFiles().some(name => /^checkpoint\.\d+\.log$/.test(name)), WAIT);
+		t.is(await countPurged(), 2);
+	});
