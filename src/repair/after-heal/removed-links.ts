@@ -85,10 +85,12 @@ export class RemovedLinkProof {
 	}
 
 	#readRemoval(record: JournalRecord, position: RecordPosition): void {
-		const {operation, path, after, inodes} = record;
+		const {operation, path, after, inodes, replaced} = record;
 		const isRename = operation === 'rename';
 		const [ino, directory] = [isRename ? after?.ino : getLostName(record)?.ino, inodes?.[1]];
 		if (ino === undefined || !this.#inos.has(ino) || directory == null || path === null) return;
+		// rename(2) does nothing for two links to one file.
+		if (ino === replaced) return;
 		const name = getBaseName(toBytePath(path));
 		this.#removals.set(toEntryKey(ino, directory, name), position.node, {
 			ino,

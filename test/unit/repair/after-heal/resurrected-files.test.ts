@@ -248,6 +248,10 @@ test('retains a removed hard link that a user may have created again', async t =
 		],
 		'a link by version 0.4.0': [[linked(3, 'a')], [withOffset(0), unlinked(4, 'a')]],
 		'a removal in another directory': [[unlinked(2, 'a', OTHER.ino)]],
+		'a rename to another link of the file': [
+			[withOffset(0), linked(1, 'f')],
+			[withOffset(0), {...RENAMED, ...named('rename', 'a', 'f'), replaced: INO}],
+		],
 		'a failed removal': [[{...unlinked(2, 'a'), errno: Math.abs(Errno.ENOTCONN)}]],
 	}))
 		t.deepEqual(await runAfterHeal(['a', 'f'], ...journals), ['a', 'f'], title);
