@@ -7,8 +7,8 @@
  */
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type JournalRecord, type SegmentItem} from '../../store/journal/format.ts';
-import {getLostName, mayHaveTakenEffect} from '../../store/journal/rename-tracking.ts';
-import {type BytePath, getBaseName, toBytePath} from '../../system/util/byte-path.ts';
+import {getDirectoryTargets, getLostName, mayHaveTakenEffect} from '../../store/journal/rename-tracking.ts';
+import {type BytePath, getBaseName, listAncestors, toBytePath} from '../../system/util/byte-path.ts';
 import {hasSeen, isCertainlyBefore, type RecordPosition, RecordPositions} from './record-order.ts';
 
 /** A directory entry that a client has removed or renamed. Inode numbers have 16 hexadecimal digits. */
@@ -43,14 +43,17 @@ const precedes = (one: RecordPosition, other: RecordPosition): boolean =>
 const toEntryKey = (ino: string | undefined, directory: string, name: BytePath): string =>
 	`${ino}/${directory}/${name}`;
 const toPathKey = (ino: string, path: BytePath): string => `${ino}:${path}`;
+const toNameKey = (ino: string, path: BytePath): string => `${ino}|${getBaseName(path)}`;
 
 /** Collects the records that concern the names of some files. */
 export class RemovedLinkProof {
 	readonly #inos: ReadonlySet<string>;
 	readonly #positions = new RecordPositions();
 	readonly #removals = new LastByNode<RemovedLink>();
-	/** Links and renames by their new entry, or by inode number if its name is unknown. Writes by their path. */
+	/** Links and renames by their new entry, or by inode number if its name is unknown. Writes by path and name. */
 	readonly #uses = new LastByNode<RecordPosition>();
+	/** Renames of directories, by their new path. */
+	readonly #moves = new LastByNode<RecordPosition>();
 
 	constructor(inos: Iterable<string>) {
 		this.#inos = new Set(inos);
@@ -60,8 +63,9 @@ export class RemovedLinkProof {
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const [record, position] of this.#positions.read(node, entries)) {
 			if (record.errno === 0) this.#readRemoval(record, position);
-			const key = mayHaveTakenEffect(record) ? this.#identifyUse(record) : undefined;
-			if (key !== undefined) this.#uses.set(key, node, position);
+			if (!mayHaveTakenEffect(record)) continue;
+			for (const key of this.#identifyUses(record)) this.#uses.set(key, node, position);
+			for (const path of getDirectoryTargets(record)) this.#moves.set(path, node, position);
 		}
 	}
 
@@ -76,9 +80,11 @@ export class RemovedLinkProof {
 	 * @param path The entry's present path.
 	 */
 	holds({ino, directory, name, position}: RemovedLink, path: BytePath): boolean {
+		// A write from before a later rename of a directory above the entry has another path.
+		const hasMoved = this.#moves.list(listAncestors(path)).some(move => !precedes(move, position));
 		const keys = [
 			ino,
-			toPathKey(ino, path),
+			(hasMoved ? toNameKey : toPathKey)(ino, path),
 			...[ino, undefined].map(each => toEntryKey(each, directory, name)),
 		];
 		return [...this.#uses.list(keys), ...this.#positions.afterPruned].every(use => precedes(use, position));
@@ -101,14 +107,15 @@ export class RemovedLinkProof {
 		});
 	}
 
-	#identifyUse({operation, path, to, after, inodes}: JournalRecord): string | undefined {
+	#identifyUses({operation, path, to, after, inodes}: JournalRecord): readonly string[] {
 		const ino = operation === 'rename' ? after?.ino : (inodes?.[0] ?? undefined);
-		if (ino !== undefined && !this.#inos.has(ino)) return undefined;
-		if (operation === 'link' || operation === 'rename')
-			return to === null || inodes?.[2] == null
-				? ino
-				: toEntryKey(ino, inodes[2], getBaseName(toBytePath(to)));
+		if (ino !== undefined && !this.#inos.has(ino)) return [];
+		const isNaming = operation === 'link' || operation === 'rename';
+		if (isNaming && to !== null && inodes?.[2] != null)
+			return [toEntryKey(ino, inodes[2], getBaseName(toBytePath(to)))];
+		if (ino === undefined) return [];
+		if (isNaming) return [ino];
 		const isWrite = operation === 'write' || operation === 'truncate';
-		return isWrite && ino !== undefined && path !== null ? toPathKey(ino, toBytePath(path)) : undefined;
+		return isWrite && path !== null ? [toPathKey, toNameKey].map(toKey => toKey(ino, toBytePath(path))) : [];
 	}
 }

@@ -257,6 +257,14 @@ test('retains a removed hard link that a user may have created again', async t =
 		t.deepEqual(await runAfterHeal(['a', 'f'], ...journals), ['a', 'f'], title);
 });
 
+test('retains a name that was written before its directory was renamed', async t => {
+	const moved = (timeMs: number) => at(timeMs, {...named('rename', 'old', 'moved'), after: MOVED});
+	const rewritten = [unlinked(2, 'old/a', MOVED.ino), unlinked(3, 'f'), written(4, 'old/a'), moved(5)];
+	t.deepEqual(await runAfterHeal(['moved/a'], rewritten), ['moved/a']);
+	const elsewhere = [moved(1), unlinked(2, 'moved/a', MOVED.ino), written(3, 'a')];
+	t.deepEqual(await runAfterHeal(['moved/a', 'a'], elsewhere), ['a']);
+});
+
 test('completes interrupted removals on a config server, and counts the restored files', async t => {
 	const files = new MemoryJournal();
 	files.completeRemovals = async () => Promise.resolve([Buffer.from('a')]);
