@@ -119,89 +119,6 @@ const computeHandleLimit = (): number =>
 /** Invalidations per event loop iteration. */
 const BATCH_SIZE = 256;
 
-/** A mounted overlay, as seen from the main thread. */
-export interface Overlay extends ReplayOverlay, HoldingOverlay, AsyncDisposable {
-	readonly closed: Session['closed'];
-	/**
-	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
-	 * moved. Other open handles are reopened by inode number on their next use, or fail with ESTALE.
-	 * @param generation Must be new, even for the same directory, because it identifies the mount that a descriptor
-	 *   belongs to.
-	 * @param heldFrom First generation whose locks no other node can have acquired before the server set changed.
-	 * @throws HekafsError HEKAFS_MOUNT_LOST or HEKAFS_TIMEOUT, leaving the previous generation current; HEKAFS_INTERNAL
-	 *   if the number was used before.
-	 */
-	switchTo(generation: number, root: MountedRoot, heldFrom?: number): Promise<void>;
-	/**
-	 * Checks or reacquires this node's locks.
-	 * @returns Whether the condition holds for all locks. False if the mount does not respond in time.
-	 */
-	ensureLocks(condition: LockCondition): Promise<boolean>;
-	/**
-	 * Switches reads to this node's mirror immediately. The current generation stays mounted for `serveMount`. The gate
-	 * must not be open.
-	 * @param rootAttributes The `struct statx` of the mirror's root.
-	 */
-	serveMirror(rootAttributes: Buffer): void;
-	/** Serves reads from the current generation again. */
-	serveMount(): void;
-	/**
-	 * Time since a successful change through the mount last switched reads back from the mirror. Undefined if that never
-	 * happened.
-	 */
-	readonly mountRespondedMsAgo: number | undefined;
-	/** Buffer of the queue through which worker threads report changes to the mirror. */
-	readonly changed: SharedArrayBuffer;
-	readonly quota: TreeQuota;
-	/** Removes the backing filesystem: reads fail with ENOTCONN, mutations with EROFS. */
-	detach(): void;
-	/**
-	 * Sets the content of the sentinels by name. Omitted sentinels become empty. The gate decides which sentinels exist.
-	 */
-	publish(texts: Readonly<Record<string, string>>): void;
-	/**
-	 * Starts the next generation's root thread ahead of a change of the server set. Resolves when the thread is ready.
-	 */
-	prepareGeneration(): Promise<void>;
-	/**
-	 * Keeps a root thread ready while writers wait for the next generation.
-	 * @param isExpected Whether writers are waiting. If false, an unused thread exits soon.
-	 */
-	expectSwitch(isExpected: boolean): void;
-	/** Sets the path patterns of the files whose new content is validated. */
-	validate(patterns: readonly string[]): void;
-	/** Journal records produced by the worker threads. */
-	readonly records: JournalRing;
-	readonly leases: LeaseTable;
-	readonly announcements: AnnouncementTable;
-	/** As in `AnnouncerOptions`. */
-	recordOpenFiles(rows: readonly AnnouncementRow[]): readonly AnnouncementRow[];
-	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
-	untilHistoryDelivered(): Promise<void>;
-	/** See `RecentFiles.clear`. */
-	forgetRecentFiles(): void;
-	/** The handles that are open for writing. */
-	readonly writingHandles: WritingHandles;
-	stats(): OverlayStats;
-	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
-	listLocks(): readonly LocalLock[];
-	/** Returns statistics of completed requests since the start, by opcode. */
-	readonly opcodeStats: Session['opcodeStats'];
-	/** Where the next hekafsd finds the shared state if this process crashes. */
-	readonly layout: OverlayLayout;
-	/**
-	 * Finishes the requests in flight and stops reading new ones, which wait for the next hekafsd or for `resume`.
-	 * @returns The handover state, or undefined (with serving resumed) if draining takes longer than `limitMs`.
-	 */
-	suspend(limitMs: number): Promise<OverlayHandover | undefined>;
-	/**
-	 * Resumes serving after `suspend`, or starts serving a mount taken over from another hekafsd.
-	 * @param handover The result of this overlay's `suspend`, if any.
-	 */
-	resume(handover?: Pick<OverlayHandover, 'session'>): void;
-	unmount(): Promise<void>;
-}
-
 const debug = createDebug('hekafs:overlay');
 
 const END_TIMEOUT_MS = 1000;
@@ -232,12 +149,17 @@ interface OverlayParts {
 	readonly onProblem: OverlayOptions['onProblem'] | undefined;
 }
 
-class MountedOverlay implements Overlay {
+/** A mounted overlay, as seen from the main thread. `mountOverlay` creates it. */
+export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
+	/** Returns statistics of completed requests since the start, by opcode. */
 	readonly opcodeStats: Session['opcodeStats'];
 	readonly mountpoint: string;
+	/** Where the next hekafsd finds the shared state if this process crashes. */
 	readonly layout: OverlayLayout;
+	/** Journal records produced by the worker threads. */
 	readonly records: JournalRing;
+	/** Buffer of the queue through which worker threads report changes to the mirror. */
 	readonly changed: SharedArrayBuffer;
 	readonly quota: TreeQuota;
 	readonly leases: LeaseTable;
@@ -292,6 +214,15 @@ class MountedOverlay implements Overlay {
 		this.#onProblem = parts.onProblem ?? (() => undefined);
 	}
 
+	/**
+	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
+	 * moved. Other open handles are reopened by inode number on their next use, or fail with ESTALE.
+	 * @param generation Must be new, even for the same directory, because it identifies the mount that a descriptor
+	 *   belongs to.
+	 * @param heldFrom First generation whose locks no other node can have acquired before the server set changed.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST or HEKAFS_TIMEOUT, leaving the previous generation current; HEKAFS_INTERNAL
+	 *   if the number was used before.
+	 */
 	async switchTo(generation: number, mounted: MountedRoot, heldFrom = generation): Promise<void> {
 		debug('generation %d: %s', generation, mounted.path);
 		if (this.#usedGenerations.has(generation))
@@ -328,10 +259,19 @@ class MountedOverlay implements Overlay {
 		}
 	}
 
+	/**
+	 * Checks or reacquires this node's locks.
+	 * @returns Whether the condition holds for all locks. False if the mount does not respond in time.
+	 */
 	async ensureLocks(condition: LockCondition): Promise<boolean> {
 		return (await this.#current?.ensureLocks(condition, this.#deadlineMs)) ?? true;
 	}
 
+	/**
+	 * Switches reads to this node's mirror immediately. The current generation stays mounted for `serveMount`. The gate
+	 * must not be open.
+	 * @param rootAttributes The `struct statx` of the mirror's root.
+	 */
 	serveMirror(rootAttributes: Buffer): void {
 		if (mirrorSerial(this.#root.generation) !== 0) return;
 		debug('serving reads from the mirror');
@@ -339,6 +279,7 @@ class MountedOverlay implements Overlay {
 		void this.#invalidateAttributes();
 	}
 
+	/** Serves reads from the current generation again. */
 	serveMount(): void {
 		debug('serving reads from the mount');
 		if (mirrorSerial(this.#root.generation) !== 0)
@@ -347,14 +288,20 @@ class MountedOverlay implements Overlay {
 		void this.#invalidateAttributes();
 	}
 
+	/**
+	 * Time since a successful change through the mount last switched reads back from the mirror. Undefined if that never
+	 * happened.
+	 */
 	get mountRespondedMsAgo(): number | undefined {
 		return this.#root.mountRestoredMsAgo;
 	}
 
+	/** Sets the path patterns of the files whose new content is validated. */
 	validate(patterns: readonly string[]): void {
 		this.#tables.patterns.publish(patterns);
 	}
 
+	/** Removes the backing filesystem: reads fail with ENOTCONN, mutations with EROFS. */
 	detach(): void {
 		this.#root.detach();
 		this.#current?.supersede();
@@ -362,6 +309,9 @@ class MountedOverlay implements Overlay {
 		void this.#invalidateAttributes();
 	}
 
+	/**
+	 * Sets the content of the sentinels by name. Omitted sentinels become empty. The gate decides which sentinels exist.
+	 */
 	publish(texts: Readonly<Record<string, string>>): void {
 		this.#tables.statusBuffer.publish(SENTINELS.map(({name}) => texts[name] ?? ''));
 	}
@@ -387,10 +337,17 @@ class MountedOverlay implements Overlay {
 		return registerReplayProcess(this.#state.echo, pid);
 	}
 
+	/**
+	 * Starts the next generation's root thread ahead of a change of the server set. Resolves when the thread is ready.
+	 */
 	async prepareGeneration(): Promise<void> {
 		await this.#spareThread.prestart();
 	}
 
+	/**
+	 * Keeps a root thread ready while writers wait for the next generation.
+	 * @param isExpected Whether writers are waiting. If false, an unused thread exits soon.
+	 */
 	expectSwitch(isExpected: boolean): void {
 		this.#spareThread.expect(isExpected);
 	}
@@ -399,6 +356,7 @@ class MountedOverlay implements Overlay {
 		return this.#tables.announcements;
 	}
 
+	/** As in `AnnouncerOptions`. */
 	recordOpenFiles(rows: readonly AnnouncementRow[]): readonly AnnouncementRow[] {
 		const {handles, scopes, writes} = this.#tables;
 		return handles.listWriters().flatMap(({nodeid, fh}) => {
@@ -408,6 +366,7 @@ class MountedOverlay implements Overlay {
 		});
 	}
 
+	/** The handles that are open for writing. */
 	get writingHandles(): WritingHandles {
 		const {dirtyHandles, handles} = this.#tables;
 		return {
@@ -420,6 +379,7 @@ class MountedOverlay implements Overlay {
 		};
 	}
 
+	/** Resolves when `OverlayOptions.history` has received the changes of all completed requests. */
 	async untilHistoryDelivered(): Promise<void> {
 		// Each thread has its own channel, so only a moment at which no message is under way proves anything.
 		await pollUntil(() => (this.#countDelivered() | 0) === this.#tables.dirtyHandles.messages, DELIVERY_WAIT);
@@ -432,6 +392,7 @@ class MountedOverlay implements Overlay {
 		return isQuiet;
 	}
 
+	/** See `RecentFiles.clear`. */
 	forgetRecentFiles(): void {
 		this.#tables.recent.clear();
 	}
@@ -453,6 +414,7 @@ class MountedOverlay implements Overlay {
 		};
 	}
 
+	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[] {
 		return listLocks(this.#state, this.#session.lockWaiters(), nodeid => this.getPath(nodeid));
 	}
@@ -469,6 +431,10 @@ class MountedOverlay implements Overlay {
 		return nowMs - this.#usedAtMs;
 	}
 
+	/**
+	 * Finishes the requests in flight and stops reading new ones, which wait for the next hekafsd or for `resume`.
+	 * @returns The handover state, or undefined (with serving resumed) if draining takes longer than `limitMs`.
+	 */
 	async suspend(limitMs: number): Promise<OverlayHandover | undefined> {
 		this.releaseChanges();
 		const session = await this.#session.suspend(limitMs);
@@ -476,6 +442,10 @@ class MountedOverlay implements Overlay {
 		return {session, ...saveTables(this.#state, this.#tables)};
 	}
 
+	/**
+	 * Resumes serving after `suspend`, or starts serving a mount taken over from another hekafsd.
+	 * @param handover The result of this overlay's `suspend`, if any.
+	 */
 	resume(handover?: Pick<OverlayHandover, 'session'>): void {
 		this.#session.resume(handover?.session);
 	}
@@ -583,7 +553,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 	const pin = VirtualPin.take(mountpoint, options.tasks);
 	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (handover === undefined) await pin;
-	return new MountedOverlay({
+	return new Overlay({
 		clock: options.tasks.clock,
 		mountpoint,
 		session,

@@ -41,45 +41,13 @@ const TEXTS_MAX_BYTES = 16 << 20;
 const RING_BYTES = 4 << 20;
 
 /** The raw shared buffers, passed to threads in `workerData`. Crash takeover stores some of the keys on disk. */
-export interface OverlayBuffers {
-	readonly gate: SharedArrayBuffer;
-	readonly nodes: SharedArrayBuffer;
-	readonly names: SharedArrayBuffer;
-	readonly handles: SharedArrayBuffer;
-	readonly texts: SharedArrayBuffer;
-	readonly directories: SharedArrayBuffer;
-	readonly root: SharedArrayBuffer;
-	readonly statusBuffer: SharedArrayBuffer;
-	readonly failures: SharedArrayBuffer;
-	readonly ring: SharedArrayBuffer;
-	readonly writes: SharedArrayBuffer;
-	readonly dirtyHandles: SharedArrayBuffer;
-	/** Local changes that the mirror has yet to apply. */
-	readonly dirtyQueue: SharedArrayBuffer;
-	readonly quota: SharedArrayBuffer;
-	readonly lease: SharedArrayBuffer;
-	readonly announcements: SharedArrayBuffer;
-	readonly scopes: SharedArrayBuffer;
-	/** Path patterns of the validators, and the content that awaits validation. */
-	readonly rules: SharedArrayBuffer;
-	readonly staging: SharedArrayBuffer;
-	/** For `BrickConnections`. */
-	readonly connections: SharedArrayBuffer;
-	/** For `withReplay`. */
-	readonly echo: SharedArrayBuffer;
-	readonly walks: SharedArrayBuffer;
-	readonly lookups: SharedArrayBuffer;
-	readonly refreshes: SharedArrayBuffer;
-	readonly pages: SharedArrayBuffer;
-	readonly hold: SharedArrayBuffer;
-	readonly recent: SharedArrayBuffer;
-}
+export type OverlayBuffers = Readonly<ReturnType<typeof createSharedState>>;
 
 /**
  * Allocates all shared buffers except the write gate's.
  * @param handlesMax Capacity of the handle table. The process needs one descriptor per handle.
  */
-export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): OverlayBuffers => ({
+export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number) => ({
 	gate,
 	nodes: createInodeBuffer(INODES_MAX),
 	names: createSlabBuffer(NAMES_MAX_BYTES),
@@ -92,14 +60,18 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	ring: createRingBuffer(RING_BYTES),
 	writes: createWriteCountBuffer(),
 	dirtyHandles: createDirtyHandleBuffer(),
+	/** Local changes that the mirror has yet to apply. */
 	dirtyQueue: createDirtyQueueBuffer(),
 	quota: createQuotaBuffer(),
 	lease: createLeaseBuffer(),
 	announcements: createAnnouncementBuffer(),
 	scopes: createInodeScopeBuffer(INODES_MAX),
+	/** Path patterns of the validators, and the content that awaits validation. */
 	rules: createPatternBuffer(),
 	staging: createStagingBuffer(),
+	/** For `BrickConnections`. */
 	connections: createConnectionBuffer(),
+	/** For `withReplay`. */
 	echo: createReplayBuffer(),
 	walks: createWalkBuffer(),
 	lookups: createLookupBuffer(),
@@ -110,39 +82,10 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 });
 
 /** One thread's views of the shared buffers. */
-export interface OverlayTables {
-	readonly gate: GateReader;
-	readonly inodes: InodeTable;
-	readonly handles: HandleTable;
-	readonly held: HeldLocks;
-	readonly directories: DirectoryCache;
-	readonly root: CurrentRoot;
-	readonly statusBuffer: StatusBuffer;
-	readonly failures: FailedCalls;
-	readonly inoOf: (nodeid: number) => bigint;
-	readonly ring: JournalRing;
-	readonly writes: WriteCounts;
-	readonly dirtyHandles: DirtyHandles;
-	readonly dirtyQueue: DirtyQueue;
-	readonly quota: TreeQuota;
-	readonly leases: LeaseTable;
-	readonly announcements: AnnouncementTable;
-	readonly scopes: InodeScopes;
-	readonly patterns: ValidatorPatterns;
-	readonly staging: StagingTable;
-	/** See `createWalkBuffer`. */
-	readonly walks: Int32Array;
-	/** See `createLookupBuffer`. */
-	readonly lookups: Int32Array;
-	/** See `createRefreshBuffer`. */
-	readonly refreshes: Int32Array;
-	readonly pages: CachedPages;
-	readonly hold: ChangeHold;
-	readonly recent: RecentFiles;
-}
+export type OverlayTables = Readonly<ReturnType<typeof openTables>>;
 
 /** Creates the calling thread's views of the shared memory. */
-export const openTables = (state: OverlayBuffers): OverlayTables => {
+export const openTables = (state: OverlayBuffers) => {
 	const inodes = new InodeTable(state);
 	const inoOf = inodes.getIno;
 	const gate = new GateReader(state.gate, steadyMs, listSocketDescriptors);
@@ -166,8 +109,11 @@ export const openTables = (state: OverlayBuffers): OverlayTables => {
 		scopes: new InodeScopes(state.scopes, inodes),
 		patterns: new ValidatorPatterns(state.rules),
 		staging: new StagingTable(state.staging),
+		/** See `createWalkBuffer`. */
 		walks: new Int32Array(state.walks),
+		/** See `createLookupBuffer`. */
 		lookups: new Int32Array(state.lookups),
+		/** See `createRefreshBuffer`. */
 		refreshes: new Int32Array(state.refreshes),
 		pages: new CachedPages(state.pages),
 		hold: new ChangeHold(state.hold),
