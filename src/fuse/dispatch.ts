@@ -391,9 +391,8 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	SETATTR: (d, r) => d.encodeAttr(d.ops.setattr(d.caller, r.nodeid, decodeSetAttr(r))),
 	READLINK: (d, r) => d.ops.readlink(d.caller, r.nodeid, d.reply.payload(4096)),
 	SYMLINK: (d, r) => d.encodeEntry(d.ops.symlink(d.caller, r.nodeid, r.name!, r.secondName!)),
-	MKNOD: (d, r) =>
-		d.encodeEntry(d.ops.mknod(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
-	MKDIR: (d, r) => d.encodeEntry(d.ops.mkdir(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44))),
+	MKNOD: (d, r) => d.encodeEntry(d.ops.mknod(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44))),
+	MKDIR: (d, r) => d.encodeEntry(d.ops.mkdir(d.caller, r.nodeid, r.name!, r.uint32(40))),
 	UNLINK: (d, r) => d.ops.unlink(d.caller, r.nodeid, r.name!),
 	RMDIR: (d, r) => d.ops.rmdir(d.caller, r.nodeid, r.name!),
 	RENAME: (d, r) => d.ops.rename(d.caller, r.nodeid, r.name!, r.number(40), r.secondName!, 0),
@@ -401,8 +400,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	LINK: (d, r) => d.encodeEntry(d.ops.link(d.caller, r.number(40), r.nodeid, r.name!)),
 	OPEN: (d, r) =>
 		d.encodeOpen(d.ops.open(d.caller, r.nodeid, r.uint32(40), (r.uint32(44) & FUSE_OPEN_KILL_SUIDGID) !== 0)),
-	READ: (d, r) =>
-		d.ops.read(d.caller, r.nodeid, r.fh, r.int64(48), r.uint32(72), d.reply.payload(r.uint32(56))),
+	READ: (d, r) => d.ops.read(d.caller, r.nodeid, r.fh, r.int64(48), d.reply.payload(r.uint32(56))),
 	WRITE: (d, r) => {
 		const kill = (r.uint32(60) & FUSE_WRITE_KILL_SUIDGID) !== 0;
 		const written = d.ops.write(d.caller, r.nodeid, r.fh, r.int64(48), r.uint32(72), r.writeData(), kill);
@@ -439,10 +437,8 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	},
 	// With default_permissions the kernel checks permissions itself and never sends this.
 	ACCESS: emptyReply,
-	CREATE: (d, r) =>
-		d.encodeCreate(d.ops.create(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
-	TMPFILE: (d, r) =>
-		d.encodeCreate(d.ops.tmpfile(d.caller, r.nodeid, r.uint32(40), r.uint32(44), r.uint32(48))),
+	CREATE: (d, r) => d.encodeCreate(d.ops.create(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44))),
+	TMPFILE: (d, r) => d.encodeCreate(d.ops.tmpfile(d.caller, r.nodeid, r.uint32(40), r.uint32(44))),
 	// Handled by serve.ts before dispatch.
 	INTERRUPT: noReply,
 	DESTROY: emptyReply,

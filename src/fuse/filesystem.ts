@@ -130,8 +130,8 @@ export interface FilesystemOps {
 	/** Writes the link's target to `into`, and returns its length. */
 	readlink(caller: Caller, nodeid: number, into: Buffer): number | Errno;
 	symlink(caller: Caller, parent: number, name: Name, target: Name): Entry | Errno;
-	mknod(caller: Caller, parent: number, name: Name, mode: number, rdev: number, umask: number): Entry | Errno;
-	mkdir(caller: Caller, parent: number, name: Name, mode: number, umask: number): Entry | Errno;
+	mknod(caller: Caller, parent: number, name: Name, mode: number, rdev: number): Entry | Errno;
+	mkdir(caller: Caller, parent: number, name: Name, mode: number): Entry | Errno;
 	unlink(caller: Caller, parent: number, name: Name): 0 | Errno;
 	rmdir(caller: Caller, parent: number, name: Name): 0 | Errno;
 	/** `flags`: RENAME_NOREPLACE 1, RENAME_EXCHANGE 2. */
@@ -146,23 +146,9 @@ export interface FilesystemOps {
 	link(caller: Caller, nodeid: number, newParent: number, newName: Name): Entry | Errno;
 	/** @param killSuidgid With O_TRUNC: clear the setuid and setgid bits (FUSE_OPEN_KILL_SUIDGID). */
 	open(caller: Caller, nodeid: number, flags: number, killSuidgid: boolean): OpenReply | Errno;
-	create(
-		caller: Caller,
-		parent: number,
-		name: Name,
-		flags: number,
-		mode: number,
-		umask: number,
-	): CreateReply | Errno;
+	create(caller: Caller, parent: number, name: Name, flags: number, mode: number): CreateReply | Errno;
 	/** Reads up to `into.length` bytes, and returns the number read. */
-	read(
-		caller: Caller,
-		nodeid: number,
-		fh: number,
-		offset: bigint,
-		flags: number,
-		into: Buffer,
-	): number | Errno;
+	read(caller: Caller, nodeid: number, fh: number, offset: bigint, into: Buffer): number | Errno;
 	/**
 	 * @param killSuidgid Clear the setuid and setgid bits (FUSE_WRITE_KILL_SUIDGID).
 	 * @returns The number of bytes written.
@@ -208,7 +194,7 @@ export interface FilesystemOps {
 		to: {readonly nodeid: number; readonly fh: number; readonly offset: bigint},
 		length: bigint,
 	): number | Errno;
-	tmpfile(caller: Caller, parent: number, flags: number, mode: number, umask: number): CreateReply | Errno;
+	tmpfile(caller: Caller, parent: number, flags: number, mode: number): CreateReply | Errno;
 	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | Errno;
 	/**
 	 * Acquires or releases a lock without waiting. The FUSE layer implements SETLKW by retrying this call.

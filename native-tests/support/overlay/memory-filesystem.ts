@@ -90,7 +90,7 @@ const ops: FilesystemOps = {
 	create: refuse,
 	tmpfile: unsupported,
 	open: (_caller, nodeid) => ({fh: nodeid, openFlags: 0}),
-	read: (_caller, nodeid, _fh, offset, _flags, into) => {
+	read: (_caller, nodeid, _fh, offset, into) => {
 		const bytes = readContent(nodeid).subarray(Number(offset));
 		return bytes.copy(into);
 	},

@@ -24,7 +24,7 @@ type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lsee
 export const dataOperations = (ctx: ThreadContext): DataOperations => {
 	const {guard, reopener, root, statx} = ctx;
 	return {
-		read: (_caller, _nodeid, fh, offset, _flags, into) =>
+		read: (_caller, _nodeid, fh, offset, into) =>
 			guard.read(generation => reopener.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
 		write(caller, _nodeid, fh, offset, flags, data, killSuidgid) {

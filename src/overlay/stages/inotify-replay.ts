@@ -249,8 +249,8 @@ export const withReplay = (ops: FilesystemOps, parts: ReplayStageParts): Filesys
 			(opensForWriting(flags) && replay.isReplayProcess(caller) && !isVirtualInode(nodeid))
 				? {fh: REPLAY_HANDLE, openFlags: 0}
 				: ops.open(caller, nodeid, flags, killSuidgid),
-		read: (caller, nodeid, fh, offset, flags, into) =>
-			fh === REPLAY_HANDLE ? 0 : ops.read(caller, nodeid, fh, offset, flags, into),
+		read: (caller, nodeid, fh, offset, into) =>
+			fh === REPLAY_HANDLE ? 0 : ops.read(caller, nodeid, fh, offset, into),
 		write: rejectPlaceholders(ops.write),
 		fsync: rejectPlaceholders(ops.fsync),
 		fallocate: rejectPlaceholders(ops.fallocate),

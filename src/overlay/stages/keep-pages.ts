@@ -47,11 +47,11 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 			pages.noteDrop(nodeid, reply.fh);
 			return reply;
 		},
-		read(caller, nodeid, fh, offset, flags, into) {
+		read(caller, nodeid, fh, offset, into) {
 			const {mirrorReplies} = ctx;
 			const {revision} = dirtyQueue;
 			pages.noteRead(nodeid);
-			const count = ops.read(caller, nodeid, fh, offset, flags, into);
+			const count = ops.read(caller, nodeid, fh, offset, into);
 			if (count >= 0 && ctx.mirrorReplies !== mirrorReplies) pages.noteMirrorRead(nodeid, fh, revision);
 			else pages.forget(nodeid);
 			return count;

@@ -342,7 +342,7 @@ export const mirrorOperations = (
 					: openHandle(nodeid, 'file', flags),
 			),
 
-		read: (_caller, nodeid, fh, offset, _flags, into) =>
+		read: (_caller, nodeid, fh, offset, into) =>
 			needsServers(fh) ? ESTALE : readContent(nodeid, S_IFREG, offset, into),
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>

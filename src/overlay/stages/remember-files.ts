@@ -226,9 +226,9 @@ const contentOperations = (ops: FilesystemOps, files: RecentTracker): Partial<Fi
 			() => ops.create(...args),
 			({entry, open}) => files.noteOpen(entry.nodeid, getSize(entry.statx) === 0 ? open.fh : 0),
 		),
-	read: (caller, nodeid, fh, offset, flags, into) =>
+	read: (caller, nodeid, fh, offset, into) =>
 		files.track(
-			() => ops.read(caller, nodeid, fh, offset, flags, into),
+			() => ops.read(caller, nodeid, fh, offset, into),
 			count => files.noteRead(nodeid, fh, Number(offset), into.subarray(0, count), count < into.length),
 		),
 	write(caller, nodeid, fh, offset, flags, data, kill) {

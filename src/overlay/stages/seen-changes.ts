@@ -85,8 +85,8 @@ export const withSeenChanges = (
 			if (!isErrno(reply) && nodeid !== ROOT_NODEID) compareAttributes({nodeid}, reply.statx);
 			return reply;
 		},
-		read(caller, nodeid, fh, offset, flags, into) {
-			const count = ops.read(caller, nodeid, fh, offset, flags, into);
+		read(caller, nodeid, fh, offset, into) {
+			const count = ops.read(caller, nodeid, fh, offset, into);
 			if (count >= 0 && offset === 0n) compareContent(nodeid, into.subarray(0, count), count < into.length);
 			return count;
 		},

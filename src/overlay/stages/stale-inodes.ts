@@ -318,12 +318,12 @@ export const withStaleInodes = (
 			};
 			return opensForWriting(flags) ? forward() : stale.read({caller, nodeid, forward, serve});
 		},
-		read: (caller, nodeid, fh, offset, flags, into) =>
+		read: (caller, nodeid, fh, offset, into) =>
 			stale.read({
 				caller,
 				nodeid,
 				fh,
-				forward: () => ops.read(caller, nodeid, fh, offset, flags, into),
+				forward: () => ops.read(caller, nodeid, fh, offset, into),
 				serve: ({fd}) => pread(fd, into, offset),
 			}),
 		lseek: (caller, nodeid, fh, offset, whence) =>

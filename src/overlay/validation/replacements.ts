@@ -113,7 +113,7 @@ export class Replacements {
 
 	#createFile({parent, name}: Dentry, file: FileCopy): 0 | Errno {
 		const {ops} = this.#parts;
-		const created = ops.create(DAEMON, parent, name, O.WRONLY | O.EXCL, S_IFREG, 0);
+		const created = ops.create(DAEMON, parent, name, O.WRONLY | O.EXCL, S_IFREG);
 		if (isErrno(created)) return created;
 		const [{nodeid}, {fh}] = [created.entry, created.open];
 		const result = this.#fill(nodeid, fh, file) || ops.flush(DAEMON, nodeid, fh, 0n);

@@ -104,7 +104,7 @@ const nameHandlers = (
 			return isErrno(checked) ? checked : ops.link(caller, nodeid, newParent, newName);
 		},
 
-		mknod(caller, parent, name, mode, rdev, umask) {
+		mknod(caller, parent, name, mode, rdev) {
 			const isFile = (mode & S_IFMT) === S_IFREG || (mode & S_IFMT) === 0;
 			const path =
 				isFile && shouldValidate() ? stagedWrites.getValidatedPath({nodeid: parent, name}) : undefined;
@@ -113,7 +113,7 @@ const nameHandlers = (
 				const checked = validator.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
 				if (isErrno(checked)) return checked;
 			}
-			return ops.mknod(caller, parent, name, mode, rdev, umask);
+			return ops.mknod(caller, parent, name, mode, rdev);
 		},
 	};
 };
@@ -198,16 +198,16 @@ const openHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 			return started;
 		},
 
-		create(caller, parent, name, flags, mode, umask) {
+		create(caller, parent, name, flags, mode) {
 			if (stagedWrites.getValidatedPath({nodeid: parent, name}) === undefined)
-				return ops.create(caller, parent, name, flags, mode, umask);
+				return ops.create(caller, parent, name, flags, mode);
 			// Only O_EXCL reveals whether this open created the file.
 			const untruncatedFlags = flags & ~O.TRUNC;
-			const exclusive = ops.create(caller, parent, name, untruncatedFlags | O.EXCL, mode, umask);
+			const exclusive = ops.create(caller, parent, name, untruncatedFlags | O.EXCL, mode);
 			// The file exists, and a crashed hekafsd may have created it.
 			const isUnknown = exclusive === Errno.EIO && guard.isResent();
 			const existed = (exclusive === Errno.EEXIST || isUnknown) && (flags & O.EXCL) === 0;
-			const result = existed ? ops.create(caller, parent, name, untruncatedFlags, mode, umask) : exclusive;
+			const result = existed ? ops.create(caller, parent, name, untruncatedFlags, mode) : exclusive;
 			if (isErrno(result)) return result;
 			const {fh} = result.open;
 			const created = !existed || (isUnknown && result.entry.statx.readBigUInt64LE(STATX.size) === 0n);
@@ -237,10 +237,10 @@ const dataHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<Files
 	): T | Errno => guard.admit(() => stagedWrites.change(fh, run), isRepeatable ? idempotent : undefined);
 
 	return {
-		read(caller, nodeid, fh, offset, flags, into) {
-			if (getStaged(fh) === undefined) return ops.read(caller, nodeid, fh, offset, flags, into);
+		read(caller, nodeid, fh, offset, into) {
+			if (getStaged(fh) === undefined) return ops.read(caller, nodeid, fh, offset, into);
 			const count = staging.withSlotLock(fh, () => getStaged(fh)?.read(into, offset));
-			return count ?? ops.read(caller, nodeid, fh, offset, flags, into);
+			return count ?? ops.read(caller, nodeid, fh, offset, into);
 		},
 		write(caller, nodeid, fh, offset, flags, bytes, kill) {
 			if (staging.get(fh) === undefined) return ops.write(caller, nodeid, fh, offset, flags, bytes, kill);

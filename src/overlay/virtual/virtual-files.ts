@@ -118,10 +118,10 @@ const fileHandlers = (backing: FilesystemOps, virtual: VirtualFiles): Partial<Fi
 	readlink: ifVirtual(EINVAL, backing.readlink),
 	open: (caller, nodeid, flags, ...rest) =>
 		isVirtualInode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
-	read: (caller, nodeid, fh, offset, flags, into) =>
+	read: (caller, nodeid, fh, offset, into) =>
 		isVirtualInode(nodeid)
 			? virtual.read(nodeid, fh, offset, into)
-			: backing.read(caller, nodeid, fh, offset, flags, into),
+			: backing.read(caller, nodeid, fh, offset, into),
 	write: (caller, nodeid, fh, offset, flags, data, ...rest) =>
 		isVirtualInode(nodeid)
 			? virtual.write(caller, nodeid, data)

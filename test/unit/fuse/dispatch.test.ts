@@ -100,7 +100,7 @@ test('WRITE passes its data without copying', t => {
 
 test('READ reads directly into the reply buffer', t => {
 	const {send} = setUp({
-		read: (_caller, _nodeid, _fh, _offset, _flags, into) => into.write('content', 'latin1'),
+		read: (_caller, _nodeid, _fh, _offset, into) => into.write('content', 'latin1'),
 	});
 	const reply = send(goldenBytes('request-read'));
 	t.is(reply?.length, OUT_HEADER_SIZE + 7);
@@ -128,7 +128,7 @@ test('RENAME2, SETXATTR and BATCH_FORGET decode all arguments', t => {
 test('CREATE decodes the supplementary group, and replies with an entry and a handle', t => {
 	const {send, calls, dispatcher} = setUp();
 	t.deepEqual(send(goldenBytes('request-create')), goldenBytes('reply-create'));
-	t.deepEqual(singleCall(t, calls).args.slice(1).map(text), ['1', 'f', '65', '33188', '18']);
+	t.deepEqual(singleCall(t, calls).args.slice(1).map(text), ['1', 'f', '65', '33188']);
 	t.is(dispatcher.caller.suppGroup, 777);
 });
 

@@ -49,7 +49,7 @@ test('a placeholder opens as an empty file', t => {
 	const opened = ops.open(WATCHER, nodeid, O.RDONLY, false);
 	if (typeof opened === 'number') return t.fail(`open: ${opened}`);
 	const {fh} = opened;
-	t.is(ops.read(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10)), 0);
+	t.is(ops.read(WATCHER, nodeid, fh, 0n, Buffer.alloc(10)), 0);
 	t.is(ops.write(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10), false), ESTALE);
 	t.is(ops.getxattr(WATCHER, nodeid, cstring('user.a'), Buffer.alloc(0)), ESTALE);
 	t.is(ops.flush(WATCHER, nodeid, fh, 0n), 0);

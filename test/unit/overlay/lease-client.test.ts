@@ -121,7 +121,7 @@ const setUp = async (t: ExecutionContext) => {
 	const link = (from: string, to: string): string =>
 		describe(ops.link(CALLER, lookUp(from).nodeid, ...locate(to)));
 	const unlink = (path: string): string => describe(request().unlink(CALLER, ...locate(path)));
-	const mkdir = (path: string): string => describe(request().mkdir(CALLER, ...locate(path), 0o755, 0));
+	const mkdir = (path: string): string => describe(request().mkdir(CALLER, ...locate(path), 0o755));
 	/** Returns a function that writes through the new handle. */
 	const open = (path: string): (() => string) => {
 		const {nodeid} = lookUp(path);
@@ -200,7 +200,7 @@ test("the kernel may cache no attributes in another node's scope, also in replie
 	const {nodeid} = lookUp('d/f');
 	t.like(request().getattr(CALLER, nodeid, undefined), {attrTimeoutMs: 0});
 	t.like(request().setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o600}), {attrTimeoutMs: 0});
-	t.like(request().mkdir(CALLER, ROOT_NODEID, cstring('new'), 0o755, 0), {attrTimeoutMs: 0});
+	t.like(request().mkdir(CALLER, ROOT_NODEID, cstring('new'), 0o755), {attrTimeoutMs: 0});
 	mirror.write('d/f', 'longer text');
 	t.is(getSize(lookUp('d/f').statx), 'longer text'.length);
 });

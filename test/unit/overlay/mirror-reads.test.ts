@@ -124,7 +124,7 @@ const open = (ops: FilesystemOps, name: string): (() => string) => {
 	if (isErrno(opened)) return () => errnoName(opened);
 	return () => {
 		const into = Buffer.alloc(16);
-		const count = ops.read(CALLER, entry.nodeid, opened.fh, 0n, 0, into);
+		const count = ops.read(CALLER, entry.nodeid, opened.fh, 0n, into);
 		return count < 0 ? errnoName(count) : into.toString('latin1', 0, count);
 	};
 };
@@ -154,7 +154,7 @@ test('without quorum, serves the newer files that a client has read completely, 
 
 /** Opens or creates a file in the root. Returns a function that writes the parts from its start, and closes it. */
 const openToWrite = (ops: FilesystemOps, name: string, flags: number = O.TRUNC) => {
-	const created = ops.create(CALLER, ROOT_NODEID, cstring(name), O.WRONLY | flags, 0o644, 0);
+	const created = ops.create(CALLER, ROOT_NODEID, cstring(name), O.WRONLY | flags, 0o644);
 	if (isErrno(created)) throw new Error(errnoName(created));
 	const [{nodeid}, {fh}] = [created.entry, created.open];
 	return (...parts: readonly string[]): void => {
@@ -265,7 +265,7 @@ test('a path walk that loses its file twice gets the second one, which cannot be
 	const into = Buffer.alloc(16);
 	// Cast: a failure shows in the read.
 	const {fh} = ops.open(CALLER, nodeid, O.RDONLY, false) as OpenReply;
-	t.is(into.toString('latin1', 0, ops.read(CALLER, nodeid, fh, 0n, 0, into)), 'second!');
+	t.is(into.toString('latin1', 0, ops.read(CALLER, nodeid, fh, 0n, into)), 'second!');
 });
 
 test('opens a large file on the servers', async t => {
@@ -359,7 +359,7 @@ const setUpPages = async (t: ExecutionContext) => {
 		return {
 			fh,
 			isKept: (openFlags & FOPEN.KEEP_CACHE) !== 0,
-			read: () => t.true(ops.read(CALLER, nodeid, fh, 0n, 0, Buffer.alloc(16)) > 0),
+			read: () => t.true(ops.read(CALLER, nodeid, fh, 0n, Buffer.alloc(16)) > 0),
 			close: () => ops.release(CALLER, nodeid, fh, undefined),
 		};
 	};

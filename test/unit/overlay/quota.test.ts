@@ -85,7 +85,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 		const reply =
 			(flags & O.CREAT) === 0
 				? ops.open(CALLER, find(name), O.RDWR | flags, false)
-				: ops.create(CALLER, ROOT_NODEID, cstring(name), O.RDWR | flags, 0o600, 0);
+				: ops.create(CALLER, ROOT_NODEID, cstring(name), O.RDWR | flags, 0o600);
 		if (isErrno(reply)) return reply;
 		const {fh} = 'open' in reply ? reply.open : reply;
 		t.teardown(() => ops.undo({fh}));

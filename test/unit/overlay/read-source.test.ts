@@ -60,12 +60,12 @@ const serveMirror = (root: CurrentRoot) => root.attach(mirrorGeneration(4), Buff
 
 test('sends reads to the mount or the mirror, whichever is current', t => {
 	const {calls, root, ops} = build(() => 5);
-	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 5);
+	t.is(ops.read(caller, NODEID, 1, 0n, Buffer.alloc(1)), 5);
 	serveMirror(root);
-	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), FROM_MIRROR);
+	t.is(ops.read(caller, NODEID, 1, 0n, Buffer.alloc(1)), FROM_MIRROR);
 	t.is(ops.lookup(caller, NODEID, Buffer.from('x')), FROM_MIRROR);
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
-	t.is(ops.read(caller, NODEID, 1, 0n, 0, Buffer.alloc(1)), 5);
+	t.is(ops.read(caller, NODEID, 1, 0n, Buffer.alloc(1)), 5);
 	t.deepEqual(calls, ['mount read', 'mirror read', 'mirror lookup', 'mount read']);
 });
 

@@ -55,8 +55,8 @@ const setUp = (errno?: Errno) => {
 test('reports changes to the journal and the mirror, and failures as possible changes', t => {
 	const other = Buffer.from('other');
 	const changes: ReadonlyArray<readonly [(ops: FilesystemOps) => unknown, readonly string[], string]> = [
-		[ops => ops.mkdir(CALLER, 1, NAME, 0o755, 0), ['mirror new present', 'mkdir 0'], 'mkdir -5'],
-		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0), ['mirror new present', 'create 0'], 'create -5'],
+		[ops => ops.mkdir(CALLER, 1, NAME, 0o755), ['mirror new present', 'mkdir 0'], 'mkdir -5'],
+		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644), ['mirror new present', 'create 0'], 'create -5'],
 		[ops => ops.unlink(CALLER, 1, NAME), ['mirror new absent', 'unlink 0', 'journal flushed'], 'unlink -5'],
 		[
 			ops => ops.rename(CALLER, 1, NAME, 1, other, 0),
@@ -96,7 +96,7 @@ test('reports changes to the journal and the mirror, and failures as possible ch
 test('gives the history the counter of the journal record, and a gap if the outcome is unknown', t => {
 	const summarize = ({counter, changes}: RecordedChanges) => [counter, ...changes.map(({kind}) => kind)];
 	const {ops, sent} = setUp();
-	ops.mkdir(CALLER, 1, NAME, 0o755, 0);
+	ops.mkdir(CALLER, 1, NAME, 0o755);
 	ops.unlink(CALLER, 1, NAME);
 	for (let i = 0; i < 2; i++) ops.write(CALLER, 2, 7, 0n, 0, NAME, false);
 	for (let i = 0; i < 2; i++) ops.flush(CALLER, 2, 7, 0n);
@@ -111,7 +111,7 @@ test('gives the history the counter of the journal record, and a gap if the outc
 		[Errno.EEXIST, []],
 	] as const) {
 		const failing = setUp(errno);
-		failing.ops.mkdir(CALLER, 1, NAME, 0o755, 0);
+		failing.ops.mkdir(CALLER, 1, NAME, 0o755);
 		t.deepEqual(failing.sent.map(summarize), expected);
 	}
 });

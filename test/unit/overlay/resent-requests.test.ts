@@ -115,12 +115,12 @@ test('unlinks a name only if it still refers to the same file', t => {
 
 test('only one exclusive create of a name succeeds', t => {
 	const {ops, names} = setUp(t, {});
-	const mkdir = (): Entry | number => ops.mkdir(CALLER, ROOT_NODEID, cstring('lock'), 0o755, 0);
+	const mkdir = (): Entry | number => ops.mkdir(CALLER, ROOT_NODEID, cstring('lock'), 0o755);
 	t.is(typeof mkdir(), 'object');
 	t.is(mkdir(), Errno.EIO);
 	t.deepEqual(names(), ['lock']);
 	const create = (flags: number): unknown =>
-		ops.create(CALLER, ROOT_NODEID, cstring('file'), O.WRONLY | O.CREAT | flags, 0o644, 0);
+		ops.create(CALLER, ROOT_NODEID, cstring('file'), O.WRONLY | O.CREAT | flags, 0o644);
 	t.is(typeof create(O.EXCL), 'object');
 	t.is(create(O.EXCL), Errno.EIO);
 	t.is(typeof create(0), 'object');

@@ -114,7 +114,7 @@ class SingleFileBacking {
 
 	/** Acts like `echo TEXT > a.json` up to the write. Returns the open file or a negative errno. */
 	make(text: string): {readonly nodeid: number; readonly fh: number} | Errno {
-		const made = this.ops.create(caller, ROOT_NODEID, NAME, O.WRONLY, 0o644, 0);
+		const made = this.ops.create(caller, ROOT_NODEID, NAME, O.WRONLY, 0o644);
 		if (isErrno(made)) return made;
 		const file = {nodeid: made.entry.nodeid, fh: made.open.fh};
 		this.write(file, text);
@@ -309,7 +309,7 @@ test('does not repeat an append that was in flight during a crash', t => {
 
 test('opens a file that a crashed hekafsd created, and removes it if its content is rejected', t => {
 	const files = new SingleFileBacking();
-	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644, 0);
+	files.backing.create!(caller, ROOT_NODEID, NAME, O.RDONLY, 0o644);
 	files.isResent = true;
 	const file = opened(files.make('bad'));
 	t.is(files.close(file), Errno.ECANCELED);
