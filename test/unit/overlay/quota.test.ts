@@ -6,9 +6,12 @@ import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry} from '../../../src/fuse/filesystem.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
+import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {statDescriptor} from '../../../src/overlay/inode-resolver.ts';
+import {sendResult} from '../../../src/overlay/main-thread-call.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {withQuota} from '../../../src/overlay/stages/space-reserve.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
@@ -30,7 +33,7 @@ const GENERATION = 1 as Generation;
 
 const toStatus = (result: unknown): number => (isErrno(result) ? result : 0);
 
-/** Creates the operations on a directory with files of these sizes. */
+/** Creates the operations on a directory with files of these sizes. A `*.conf` file must end with `x`. */
 const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-quota-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
@@ -40,6 +43,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 	const {quota} = tables;
 	quota.setLimit(LIMIT);
 	quota.setUsageKnown(true);
+	tables.patterns.publish(['*.conf']);
 	for (const [name, size] of Object.entries(sizes)) {
 		fs.writeFileSync(join(directory, name), '');
 		fs.truncateSync(join(directory, name), size);
@@ -68,7 +72,10 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 		mirrorDirectory: undefined,
 		onControl: noop,
 		onDisconnect: noop,
-		onValidation: undefined,
+		onValidation: message => {
+			const isRejected = message.kind === 'check' && message.request.content.at(-1) !== 'x'.charCodeAt(0);
+			if ('replyBuffer' in message) sendResult(message.replyBuffer, isRejected ? Errno.ECANCELED : 0);
+		},
 	});
 	const find = (name: string): number => (ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry).nodeid;
 	const truncate = (name: string, size: number, fh?: number): number =>
@@ -78,7 +85,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 		const reply =
 			(flags & O.CREAT) === 0
 				? ops.open(CALLER, find(name), O.RDWR | flags, false)
-				: ops.create(CALLER, ROOT_NODEID, cstring(name), O.RDWR | flags, 0o600, 0);
+				: ops.create(CALLER, ROOT_NODEID, cstring(name), O.RDWR | flags, 0o600);
 		if (isErrno(reply)) return reply;
 		const {fh} = 'open' in reply ? reply.open : reply;
 		t.teardown(() => ops.undo({fh}));
@@ -88,7 +95,12 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>) => 
 	const writeUpTo = (name: string, fh: number, size: number, flags = 0): number =>
 		toStatus(ops.write(CALLER, find(name), fh, BigInt(size - 1), flags, Buffer.from('x'), false));
 	const sizeOf = (name: string): number => fs.statSync(join(directory, name)).size;
-	return {ops, gate, quota, find, truncate, open, writeUpTo, sizeOf};
+	const close = (name: string, fh: number): number => {
+		const result = ops.flush(CALLER, find(name), fh, 0n);
+		ops.release(CALLER, find(name), fh, undefined);
+		return result;
+	};
+	return {ops, tables, gate, quota, find, truncate, open, writeUpTo, close, sizeOf};
 };
 
 test('refuses every way to grow beyond the quota, including holes', t => {
@@ -139,4 +151,46 @@ test('a closed gate gives EROFS although the quota is full', t => {
 	const {gate, truncate, open} = setUp(t, {a: LIMIT, f: 1});
 	gate.set({...gate.view(), state: 'refusing'});
 	t.deepEqual([truncate('f', 2), open('f', O.TRUNC)], [Errno.EROFS, Errno.EROFS]);
+});
+
+test('counts a change of size once for each hard link', t => {
+	const {ops, quota, find, truncate, open, writeUpTo} = setUp(t, {f: MIB});
+	for (const name of ['a', 'b', 'c']) ops.link(CALLER, find('f'), ROOT_NODEID, cstring(name));
+	t.deepEqual([truncate('f', 3 * MIB), writeUpTo('f', open('f', 0), 3 * MIB)], [EDQUOT, EDQUOT]);
+	t.deepEqual([truncate('f', 2 * MIB), quota.usedBytes], [0, LIMIT]);
+	open('a', O.TRUNC);
+	t.is(quota.usedBytes, 0);
+});
+
+test('at a full quota, overwrites and shrinks a file that another node has extended', t => {
+	const {ops, tables, find, open} = setUp(t, {f: LIMIT});
+	// Cast: a partial fake, whose cached attributes stay those of an empty file.
+	const ctx = {
+		guard: {isResent: () => false},
+		handles: tables.handles,
+		reopener: {unpinAfter: () => 0},
+		statx: Buffer.alloc(STATX_SIZE),
+	} as unknown as ThreadContext;
+	const [stale, nodeid, fh] = [withQuota(ops, ctx, tables), find('f'), open('f', 0)];
+	const writeAt = (offset: number): number =>
+		stale.write(CALLER, nodeid, fh, BigInt(offset), 0, Buffer.from('x'), false);
+	t.deepEqual([writeAt(MIB), writeAt(LIMIT)], [1, EDQUOT]);
+	t.is(toStatus(stale.setattr(CALLER, nodeid, {...EMPTY_SETATTR, fh, size: BigInt(MIB)})), 0);
+});
+
+test('applies the quota to staged content, and counts a commit once', t => {
+	const {quota, open, writeUpTo, close, sizeOf} = setUp(t, {a: LIMIT - 3 * MIB, 'f.conf': MIB});
+	const fh = open('f.conf', O.TRUNC);
+	const results = [2 * MIB, 3 * MIB, 3 * MIB + 1].map(size => writeUpTo('f.conf', fh, size));
+	t.deepEqual([results, sizeOf('f.conf')], [[0, 0, EDQUOT], MIB]);
+	t.deepEqual([close('f.conf', fh), sizeOf('f.conf'), quota.usedBytes], [0, 3 * MIB, LIMIT]);
+});
+
+test('has the mirror correct the usage after rejected content', t => {
+	const {tables, truncate, open, close, sizeOf} = setUp(t, {'f.conf': 1});
+	const {head} = tables.dirtyQueue;
+	const fh = open('f.conf', 0);
+	t.deepEqual([truncate('f.conf', MIB, fh), close('f.conf', fh), sizeOf('f.conf')], [0, Errno.ECANCELED, 1]);
+	const paths = tables.dirtyQueue.readFrom(head)?.changes.map(({path}) => String(path));
+	t.deepEqual(paths, ['f.conf']);
 });

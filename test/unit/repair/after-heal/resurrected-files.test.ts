@@ -248,9 +248,21 @@ test('retains a removed hard link that a user may have created again', async t =
 		],
 		'a link by version 0.4.0': [[linked(3, 'a')], [withOffset(0), unlinked(4, 'a')]],
 		'a removal in another directory': [[unlinked(2, 'a', OTHER.ino)]],
+		'a rename to another link of the file': [
+			[withOffset(0), linked(1, 'f')],
+			[withOffset(0), {...RENAMED, ...named('rename', 'a', 'f'), replaced: INO}],
+		],
 		'a failed removal': [[{...unlinked(2, 'a'), errno: Math.abs(Errno.ENOTCONN)}]],
 	}))
 		t.deepEqual(await runAfterHeal(['a', 'f'], ...journals), ['a', 'f'], title);
+});
+
+test('retains a name that was written before its directory was renamed', async t => {
+	const moved = (timeMs: number) => at(timeMs, {...named('rename', 'old', 'moved'), after: MOVED});
+	const rewritten = [unlinked(2, 'old/a', MOVED.ino), unlinked(3, 'f'), written(4, 'old/a'), moved(5)];
+	t.deepEqual(await runAfterHeal(['moved/a'], rewritten), ['moved/a']);
+	const elsewhere = [moved(1), unlinked(2, 'moved/a', MOVED.ino), written(3, 'a')];
+	t.deepEqual(await runAfterHeal(['moved/a', 'a'], elsewhere), ['a']);
 });
 
 test('completes interrupted removals on a config server, and counts the restored files', async t => {
