@@ -100,7 +100,7 @@ const HOMES = {
 	],
 };
 
-/** The files of src/ that may use timers and clocks directly. All others take a `Clock` (ADR-0101). */
+/** The files of src/ that may use timers and clocks directly. All others take a `Clock`. */
 const REAL_TIME = [
 	// The clocks themselves.
 	'system/util/{wait,coalescing-clock,steady-clock}.ts',

@@ -19,7 +19,7 @@ installed_packages=
 
 say() { printf '%s\n' "$*"; }
 # fail MESSAGE REMEDY [CODE]: prints both and exits. The default code 7 means a missing prerequisite
-# (docs/reference/INTERFACE.md).
+# (see hfs_config(8)).
 fail() {
 	printf '%s: %s\n' "${0##*/}" "$1" >&2
 	[ -z "${2:-}" ] || printf '  %s\n' "$2" >&2

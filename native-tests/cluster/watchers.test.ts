@@ -1,4 +1,4 @@
-/** inotify and fanotify watchers get events for other nodes' changes once the new content is readable (ADR-0078). */
+/** inotify and fanotify watchers get events for other nodes' changes once the new content is readable. */
 import {fileURLToPath} from 'node:url';
 import {ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';

@@ -1,6 +1,5 @@
 /**
- * In a large cluster, idle nodes follow a change of the server set after a staggered delay, or on first use
- * (ADR-0077).
+ * In a large cluster, idle nodes follow a change of the server set after a staggered delay, or on first use.
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';

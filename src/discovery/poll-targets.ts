@@ -1,5 +1,5 @@
 /**
- * Selects the nodes to poll in one round, so that the cost per node does not grow with the cluster (ADR-0077). Config
+ * Selects the nodes to poll in one round, so that the cost per node does not grow with the cluster. Config
  * servers learn of a newer server set first, so in the steady state one server's report is enough. Pure.
  */
 import {type NodeUuid} from '../membership/ids.ts';

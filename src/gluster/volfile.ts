@@ -303,7 +303,7 @@ const buildReplicaGraph = (
  * With quorum enabled, AFR overlooks most split brains: it heals from the largest file or the first server and loses
  * the other version (`afr_selfheal_post_op_failure_accounting`; observed in GlusterFS 10.3). So self-heal daemons run without quorum,
  * and mounts, which need it, heal only entries. hekafsd repairs the rest, since it knows the versions and quarantines
- * the loser (invariant P7, ADR-0043).
+ * the loser (invariant P7, GLUSTER.md G9).
  */
 const MOUNT_AFR_OPTIONS = {'quorum-type': 'auto', 'data-self-heal': 'off', 'metadata-self-heal': 'off'};
 const SHD_AFR_OPTIONS = {'quorum-type': 'none', 'data-self-heal': 'on', 'metadata-self-heal': 'on'};

@@ -266,7 +266,7 @@ export class ControllerState {
 
 	/**
 	 * Closes the gate and stops the client for a server set change, but postpones the switchover by `delayMs` or until the
-	 * filesystem is used (ADR-0077).
+	 * filesystem is used.
 	 * @returns False, without any effect, if this node must switch over at once.
 	 */
 	defer(to: ServerSet, why: string, delayMs: number): boolean {

@@ -88,7 +88,7 @@ export class Controller {
 	/**
 	 * Whether this node holds no locks, has joined or switched over by itself, and has not been used since. Its own
 	 * count of pending heals would only repeat the servers' count and slow their healing, so it waits for their reports
-	 * instead (ADR-0077).
+	 * instead.
 	 */
 	#awaitsServerCount = false;
 	/** Whether the servers' reports replace a routine count of pending heals, as of the last round of discovery. */

@@ -489,7 +489,7 @@ export const CATALOGUE = {
 	'server-disk-failing': {
 		reason: 'degraded',
 		help: [
-			'The same on a config server that could not withdraw its brick.',
+			'A config server has a bad disk, and could not withdraw its brick.',
 			'See [A bad disk or link](#a-bad-disk-or-link).',
 		],
 	},

@@ -1,7 +1,7 @@
 /** Defines the errors that HekaFS reports: a stable code, the resulting exit code, and a remedy. */
 import {getSystemCode} from './posix/errno.ts';
 
-/** Exit codes of `hekafsd` and `hfs_config`. A number once used is never reused; `docs/reference/INTERFACE.md` lists them. */
+/** Exit codes of `hekafsd` and `hfs_config`. A number once used is never reused; hfs_config(8) lists them. */
 export const EXIT = {
 	ok: 0,
 	/** A failure without a more specific code. */

@@ -1,4 +1,4 @@
-/** Simulation: in a large cluster, idle nodes switch to a new server set one after another (ADR-0077). */
+/** Simulation: in a large cluster, idle nodes switch to a new server set one after another. */
 import test from 'ava';
 import {times} from '../../src/system/times.ts';
 import {type SimulatedDaemon} from '../support/simulated-daemon.ts';

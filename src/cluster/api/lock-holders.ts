@@ -41,7 +41,7 @@ const clusterLocksSchema = z.object({
 });
 export const locksRequestSchema = z.object({path: z.string().default('')});
 
-/** One node's reply (docs/reference/FORMATS.md). */
+/** One node's reply. */
 export type NodeLocks = z.infer<typeof nodeLocksSchema>;
 /** The output of `hfs_config locks --json` (docs/reference/INTERFACE.md). */
 export type ClusterLocks = z.infer<typeof clusterLocksSchema>;

@@ -167,7 +167,7 @@ const prepareBrick: Executor<'prepareBrick'> = async context => {
 	node.brick.release('archived');
 };
 
-/** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0077). */
+/** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered. */
 const MAX_UNSTAGGERED_PEERS = 7;
 /** By this time a server set change is usually over, and each server has counted the pending heals. */
 const FIRST_DELAY_MS = 10_000;

@@ -1,7 +1,7 @@
 /**
  * Tracks the change of the server set for which this node's writers wait. A switchover ends the wait at once (`end`).
  * Only servers are notified of a rollback; other nodes detect it when the old set works again. In a large cluster, an
- * idle node defers its switchover (ADR-0077). It has no client then, and detects a rollback through discovery.
+ * idle node defers its switchover. It has no client then, and detects a rollback through discovery.
  */
 import {type SetId} from '../../membership/ids.ts';
 import {verifyMount} from '../../membership/verdict.ts';

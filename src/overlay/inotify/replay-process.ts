@@ -1,8 +1,7 @@
 /**
  * The process that replays other nodes' changes on the mount, so that the kernel raises inotify events for local
  * watchers. The overlay recognizes its PID and changes nothing (src/overlay/stages/inotify-replay.ts). On any other
- * mount its operations would take effect, so it never crosses a mount point. It holds files open only while replaying
- * (ADR-0078).
+ * mount its operations would take effect, so it never crosses a mount point. It holds files open only while replaying.
  */
 import {mountsBelow, readMountTable} from '../../gluster/mount-point.ts';
 import {futimens, type TimeChange, utimensat} from '../../system/posix/attributes.ts';

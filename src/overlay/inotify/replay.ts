@@ -1,6 +1,6 @@
 /**
  * Delivers inotify and fanotify events for changes made on other nodes. A helper process replays each change on the
- * mount, where the overlay turns it into a no-op. That process runs only while there are watchers (ADR-0078).
+ * mount, where the overlay turns it into a no-op. That process runs only while there are watchers.
  */
 import {findMount} from '../../gluster/mount-point.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';

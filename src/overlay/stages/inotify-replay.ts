@@ -1,6 +1,6 @@
 /**
- * Serves the replay process, which repeats remote changes on this mount so that the kernel raises inotify events
- * (ADR-0078). Its lookups get real results, because they set the dentries of all users. Its changes never reach a
+ * Serves the replay process, which repeats remote changes on this mount so that the kernel raises inotify events.
+ * Its lookups get real results, because they set the dentries of all users. Its changes never reach a
  * file.
  */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */

@@ -15,7 +15,7 @@ const GLUSTER_META_NAME = Buffer.from('.meta');
 
 /**
  * Whether this is GlusterFS' virtual `.meta` directory, which exposes the private mount's state and has writable controls. The name is
- * reserved with a local backend too, so that a tree can move between backends. (ADR-0003)
+ * reserved with a local backend too, so that a tree can move between backends.
  */
 export const isGlusterMetaName = (parent: number, name: Buffer): boolean =>
 	parent === ROOT_NODEID && name.equals(GLUSTER_META_NAME);

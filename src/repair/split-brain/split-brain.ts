@@ -1,5 +1,5 @@
 /**
- * Finds conflicts among the replicas of a file and chooses the winner. Pure. ADR-0043 describes GlusterFS' behaviour.
+ * Finds conflicts among the replicas of a file and chooses the winner. Pure. GLUSTER.md G9 describes GlusterFS' behaviour.
  */
 import {compareVectors, formatVector, joinVectors, type VersionVector} from '../../store/journal/vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';

@@ -1,4 +1,4 @@
-/** The events of which the history consists, and their encoding (docs/reference/FORMATS.md, "History"). Pure. */
+/** The events of which the history consists, and their encoding. Pure. */
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
 import {encodeFrames, readFrames} from '../journal/format.ts';

@@ -1,4 +1,4 @@
-/** The journal format: segments, frames and records (docs/reference/FORMATS.md, "Journal"). Pure. */
+/** The journal format: segments, frames and records. Pure. */
 import {crc32} from 'node:zlib';
 import {Packr} from 'msgpackr';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';

@@ -201,7 +201,7 @@ export class JournalWriter {
 	}
 
 	/**
-	 * Fills in `after`, with each file's state after its last change in the batch. It can reflect later changes too (docs/reference/FORMATS.md).
+	 * Fills in `after`, with each file's state after its last change in the batch. It can reflect later changes too.
 	 */
 	async #addFileStates(
 		files: JournalFiles,

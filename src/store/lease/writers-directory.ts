@@ -1,4 +1,4 @@
-/** The main thread's operations on the writers' directory in the volume (docs/reference/FORMATS.md, "Announcements"). */
+/** The main thread's operations on the writers' directory in the volume. */
 import {readdir, unlink, utimes} from 'node:fs/promises';
 import {type Backing, bindBackingCalls, confirmMissing, runAtPath} from '../../system/backing/backing.ts';
 import {close, open, openExistingOrNew, orNull, orThrow, withDescriptor} from '../../system/backing/files.ts';

@@ -1,4 +1,4 @@
-/** A transaction's directory in the internal metadata, and its decision (docs/reference/FORMATS.md, "Transactions"). */
+/** A transaction's directory in the internal metadata, and its decision. */
 import {randomUUID} from 'node:crypto';
 import {link, mkdir, readFile, rmdir, unlink, utimes} from 'node:fs/promises';
 import {

@@ -74,7 +74,7 @@ export interface CommitEntry {
 	readonly after: CommittedState | null;
 }
 
-/** The content of the decision file of a committed transaction (docs/reference/FORMATS.md, "Transactions"). */
+/** The content of the decision file of a committed transaction. */
 export interface TransactionManifest extends Pick<TransactionRequest, 'pid' | 'times'> {
 	readonly note: TransactionNote;
 	/** Whether a replaced or removed file has further hard links. */
