@@ -264,11 +264,13 @@ export class ProvedTree implements TreeAccess {
 	/** Provides whatever the mirror cannot. */
 	readonly source: TreeAccess;
 	readonly covers: ProvedMirror['covers'];
+	/** The paths that `source` has listed in another version. A stamp that is newer than its content would hide a conflict. */
+	readonly #superseded = new Set<BytePath>();
 	#mirror: MirrorTree | undefined;
 
 	constructor(source: TreeAccess, mirror: ProvedMirror | undefined) {
 		this.source = source;
-		this.covers = mirror?.covers ?? (() => false);
+		this.covers = path => mirror?.covers(path) === true && !this.#superseded.has(path);
 		this.#mirror = mirror && new MirrorTree(mirror.directory);
 	}
 
@@ -284,6 +286,7 @@ export class ProvedTree implements TreeAccess {
 			const known = mirrored?.entries.get(name);
 			const isKnown =
 				typeof entry === 'object' && typeof known === 'object' && isSameVersion(known.statx, entry.statx);
+			if (!isKnown) this.#superseded.add(joinPath(path, name));
 			if (entry !== undefined) entries.set(name, isKnown ? known : entry);
 		}
 		return {...listing, entries};

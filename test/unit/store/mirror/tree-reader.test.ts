@@ -76,6 +76,14 @@ test('a proved tree lists new and removed names, and a busy root does not affect
 	t.deepEqual(await listNewer(t, prove(mirror, ['b/f', 'b/new'], [ROOT_SCOPE])), ['b/new', 'f']);
 });
 
+test('a proved tree reads no older state of an entry than it has listed', async t => {
+	const mirror = await setUp(t);
+	const tree = prove(mirror, ['a/other']);
+	// These changes follow the proof, and only the servers can list their directory.
+	for (const path of ['a/f', 'a/new', 'a/sub/f']) mirror.write(path, 'newer');
+	t.deepEqual(await listNewer(t, tree), ['a/f', 'a/new', 'a/sub/f']);
+});
+
 test('a proved tree reads the servers if the mirror is damaged or gone', async t => {
 	const mirror = await setUp(t);
 	fs.writeFileSync(mirror.onDisk('a/f'), 'bad');
