@@ -87,8 +87,9 @@ export const listIntact = async (
 	});
 };
 
-/** Reads a range of an open file. The result is shorter at the end of the file. */
-const readRange = async (fd: number, offset: number, length: number): Promise<Buffer> => {
+/** Reads one chunk of an open file, up to the size in `statx`. The result is shorter if the file has shrunk. */
+const readChunkAt = async (fd: number, statx: Buffer, offset: number): Promise<Buffer> => {
+	const length = Math.min(CALL.bytes, getSize(statx) - offset);
 	const bytes = Buffer.allocUnsafe(length);
 	for (let at = 0; at < length;) {
 		const got = orThrow(await pooled.pread(fd, bytes.subarray(at), length - at, offset + at), 'read');
@@ -97,6 +98,24 @@ const readRange = async (fd: number, offset: number, length: number): Promise<Bu
 	}
 	return bytes;
 };
+
+/** Returns a content that is read on demand. It ends early, and calls `onChanged`, if `readNext` returns no bytes. */
+const iterateChunks = (
+	first: Buffer,
+	size: number,
+	readNext: (offset: number) => Promise<Buffer | null>,
+	onChanged?: () => void,
+): AsyncIterable<Buffer> => ({
+	async *[Symbol.asyncIterator]() {
+		yield first;
+		for (let offset = first.length; offset < size;) {
+			const chunk = await readNext(offset);
+			if (chunk === null || chunk.length === 0) return onChanged?.();
+			yield chunk;
+			offset += chunk.length;
+		}
+	},
+});
 
 const selectNames = async (directory: number, select: NameSelection = () => true): Promise<BytePath[]> =>
 	typeof select === 'string' ? [select] : (await listNames(directory)).filter(name => select(name));
@@ -154,25 +173,17 @@ export class DirectoryReader implements TreeAccess {
 				];
 			} else if (getFileType(statx) === S_IFREG && getSize(statx) <= limitBytes) {
 				const first = await this.#readChunk(fd, path, statx, 0);
-				content = {[Symbol.asyncIterator]: () => this.#readChunks(path, statx, first)};
+				const readNext = async (offset: number): Promise<Buffer | null> =>
+					this.#reopen(path, statx, async next => this.#readChunk(next, path, statx, offset));
+				content = iterateChunks(first, getSize(statx), readNext, () => this.#onChanged?.(path));
 			}
 			return {path, statx, xattrs, content};
 		});
 	}
 
-	async *#readChunks(path: BytePath, statx: Buffer, first: Buffer): AsyncGenerator<Buffer> {
-		yield first;
-		for (let offset = first.length; offset < getSize(statx);) {
-			const chunk = await this.#reopen(path, statx, async fd => this.#readChunk(fd, path, statx, offset));
-			if (chunk === null || chunk.length === 0) return this.#onChanged?.(path);
-			yield chunk;
-			offset += chunk.length;
-		}
-	}
-
 	async #readChunk(pathFd: number, path: BytePath, statx: Buffer, offset: number): Promise<Buffer> {
 		const chunk = await withDescriptor(open(procFdPath(pathFd), O.RDONLY | O.NONBLOCK), async fd =>
-			readRange(fd, offset, Math.min(CALL.bytes, getSize(statx) - offset)),
+			readChunkAt(fd, statx, offset),
 		);
 		const after = this.#onChanged === undefined ? statx : await statAt(pathFd, '', true);
 		if (isErrno(after) || !isSameVersion(statx, after)) this.#onChanged?.(path);
@@ -227,15 +238,32 @@ export class MirrorTree implements TreeAccess {
 	}
 
 	async read(path: BytePath, limitBytes = Infinity): Promise<TreeEntry | null> {
-		return this.#open(path, async (fd, {statx, crc, xattrs}) => {
+		return this.#open(path, async (fd, record) => {
+			const {statx, xattrs} = record;
 			if (xattrs === undefined && this.#onMissingXattrs === undefined) throw damageError();
 			if (xattrs === undefined) this.#onMissingXattrs!(path);
 			const type = getFileType(statx);
 			const hasContent = type === S_IFLNK || (type === S_IFREG && getSize(statx) <= limitBytes);
-			const content = hasContent ? [await readRange(fd, 0, getSize(statx))] : [];
-			if (content.some(bytes => bytes.length !== getSize(statx) || crc32(bytes) !== crc)) throw damageError();
+			const content = hasContent ? await this.#verify(fd, path, record) : [];
 			return {path, statx, xattrs: xattrs ?? [], content};
 		});
+	}
+
+	/** Returns the content once its checksum is verified. Only the first chunk stays in memory. */
+	async #verify(fd: number, path: BytePath, record: FileRecord): Promise<TreeEntry['content']> {
+		const first = await readChunkAt(fd, record.statx, 0);
+		let crc = crc32(first);
+		for (let offset = first.length; offset < getSize(record.statx);) {
+			const chunk = await readChunkAt(fd, record.statx, offset);
+			if (chunk.length === 0) throw damageError();
+			[offset, crc] = [offset + chunk.length, crc32(chunk, crc)];
+		}
+		if (crc !== record.crc) throw damageError();
+		const readNext = async (offset: number): Promise<Buffer | null> =>
+			this.#open(path, async (next, {statx, crc: nextCrc}) =>
+				nextCrc === crc && isSameVersion(statx, record.statx) ? readChunkAt(next, statx, offset) : null,
+			);
+		return iterateChunks(first, getSize(record.statx), readNext);
 	}
 
 	async #open<T>(path: BytePath, use: (fd: number, record: FileRecord) => Promise<T>): Promise<T | null> {

@@ -1,4 +1,5 @@
 /** From which source a `ProvedTree` takes each entry, and what the hooks' scans make of it. */
+import {randomBytes} from 'node:crypto';
 import * as fs from 'node:fs';
 import {crc32} from 'node:zlib';
 import test, {type ExecutionContext} from 'ava';
@@ -11,6 +12,7 @@ import {readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';
 import {
 	collectContent,
 	DirectoryReader,
+	MirrorTree,
 	ProvedTree,
 	type TreeAccess,
 } from '../../../../src/store/mirror/tree-reader.ts';
@@ -91,6 +93,24 @@ test('a proved tree reads the servers if the mirror is damaged or gone', async t
 	fs.rmSync(mirror.directory, {recursive: true});
 	mirror.write('f', 'newer');
 	t.deepEqual(await listNewer(t, prove(mirror)), ['f']);
+});
+
+test('the mirror provides a large file in parts, after it has verified all of them', async t => {
+	const [mirror, path] = [await setUp(t), assumeBytePath('large')];
+	const content = randomBytes((2 << 20) + 1);
+	mirror.write(path, content);
+	await mirror.scan();
+	const tree = new MirrorTree(mirror.directory);
+	const [entry, parts] = [(await tree.read(path))!, [] as Buffer[]];
+	for await (const part of entry.content) parts.push(part);
+	t.is(parts.length, 3);
+	t.true(Buffer.concat(parts).equals(content));
+
+	mirror.write(path, randomBytes(content.length));
+	await mirror.scan({suspects: new Set([mirror.inoAt(path)])});
+	t.true((await collectContent(entry)).equals(parts[0]!), 'no part of another version follows');
+	fs.truncateSync(mirror.onDisk(path), content.length - 1);
+	await t.throwsAsync(tree.read(path), {code: 'EIO'});
 });
 
 test('a directory reader lists a large directory completely, and follows no symbolic link', async t => {
