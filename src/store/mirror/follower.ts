@@ -250,6 +250,8 @@ export class MirrorFollower {
 		const [checkedMs, consumed, mount] = [Date.now(), this.#progress.consumed, this.#mount];
 		return isIdle => {
 			if (mount === undefined || mount !== this.#mount || this.isServed) return;
+			// Neither the queue nor `needsScan` shows yet what the heal has changed.
+			if (this.#progress.isHealUnqueued) return;
 			const {head} = this.#ring;
 			if (this.#progress.needsScan) {
 				this.#schedule.scanWhenAffordable();

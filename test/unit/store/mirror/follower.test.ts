@@ -524,6 +524,24 @@ test('lists the bricks when a server returns, and has not caught up with its hea
 	t.is(listed.count, 2);
 });
 
+test('a check does not count while the paths of a heal are unknown', async t => {
+	const {follower, listed} = await restartWithEqualBricks(t);
+	let finishListing = (): void => undefined;
+	listed.delay = new Promise(resolve => (finishListing = resolve));
+	t.teardown(finishListing);
+	for (const servers of [0, 2, 2]) follower.observeConnections(1, servers);
+	await until('the listing', () => listed.count === 2);
+	follower.noteHeal();
+	const {checkedMs, quiet} = follower.getMetadata(FILESYSTEM)!;
+	await until('a later time', () => Date.now() > checkedMs);
+	follower.beginCheck()(true);
+	t.like(follower.getMetadata(FILESYSTEM), {checkedMs, quiet});
+	finishListing();
+	await until('the heal', follower.catchUp());
+	follower.beginCheck()(true);
+	t.true(follower.getMetadata(FILESYSTEM)!.checkedMs > checkedMs);
+});
+
 for (const [what, cause] of Object.entries<(follower: MirrorFollower) => void>({
 	'a server has left since the listing': follower => follower.observeConnections(1, 0),
 	'the mount was replaced since the listing': follower => follower.observeConnections(2, 2),
