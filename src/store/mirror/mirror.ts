@@ -236,8 +236,7 @@ export class Mirror {
 		const node = this.#node();
 		const {current} = node;
 		this.#follower.cluster = {nodes, slowdown: node.scaleInterval(1)};
-		const {mirror, problem} = this.getState();
-		this.#overlay.quota.setUsageKnown(mirror !== undefined && problem === undefined && !this.isDiskFailing);
+		this.#overlay.quota.setUsageKnown(this.#getMetadata() !== undefined && this.obstacle === undefined);
 		this.#isAgreed = agreed && current?.set !== undefined && node.state !== undefined;
 		const servers = this.#isAgreed && isFullyConnected ? current?.set?.servers.length : undefined;
 		this.#follower.observeConnections(current?.generation ?? 0, servers ?? 0);
