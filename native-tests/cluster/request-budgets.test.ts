@@ -8,6 +8,7 @@ import {
 	BURSTS,
 	createTree,
 	formatRequestKinds,
+	measure,
 	type Measurement,
 	overwritePeriodically,
 	QUIET_FILE,
@@ -18,8 +19,8 @@ import {
 	withStatusWriters,
 	writeInBurst,
 } from '../support/clients/workloads.ts';
-import {Cluster, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
-import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {Cluster, ROOT, fetchStatus, runHfsConfig} from '../support/cluster/cluster.ts';
+import {fetchReadCounts, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {startRequestCounter} from '../support/gluster/request-counter.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -35,6 +36,7 @@ const BUDGETS = {
 	'quiet reading': {perOperation: 1, perSecond: 300},
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
+	'unchanged apply': {perOperation: 3, perSecond: 80},
 	'periodic overwrite': {perOperation: 110, perSecond: 25},
 	'burst of create': {perOperation: 75, perSecond: 80},
 	'burst of overwrite': {perOperation: 65, perSecond: 80},
@@ -51,6 +53,8 @@ const IDLE_AFTER_MS = 12_000;
 const IDLE_RUN_MS = 6000;
 
 const FILES = 100;
+/** A local copy of the directory of `createTree`, on the first host. */
+const SOURCE = '/srv/tree';
 const BURST_WRITES = 10;
 /** The cheapest run counts. A stall or a scan adds requests to one run, whereas a costlier build adds them to all. */
 const RUNS = 5;
@@ -118,6 +122,28 @@ const waitForMirrors = async ({hosts}: Store): Promise<unknown> =>
 		hosts.map(async host => readUntilMirrorServes(host, async () => host.readFile(`${ROOT}/${QUIET_FILE}`))),
 	);
 
+const applyUnchanged = async (t: ExecutionContext, store: Store): Promise<Measurement> =>
+	measure(store, async () => {
+		const startMs = performance.now();
+		t.regex(
+			await runHfsConfig(store.hosts[0]!, 'apply', SOURCE, `${ROOT}/tree`, '--yes'),
+			/Nothing to change/,
+		);
+		return {operations: FILES, ms: (performance.now() - startMs) / FILES};
+	});
+
+/** Counts the read requests that a host's overlay serves during an action, and for one further file. */
+const countOverlayReads = async (host: Host, action: () => Promise<void>): Promise<number> => {
+	const fetchTotal = async (): Promise<number> =>
+		Object.values(await fetchReadCounts(host)).reduce((sum, count) => sum + count);
+	const before = await fetchTotal();
+	await action();
+	// The metrics are cached, so only a different total is certain to be from after the action.
+	await host.readFile(`${ROOT}/${QUIET_FILE}`);
+	await waitFor(async () => (await fetchTotal()) > before, {what: `${host.name} has counted a read`});
+	return (await fetchTotal()) - before;
+};
+
 const openStore = async (hosts: readonly Host[]): Promise<Store> => ({
 	hosts,
 	target: ROOT,
@@ -135,6 +161,7 @@ nativeTest(
 		};
 		const store = await openStore(cluster.lab.hosts);
 		await createTree(store, FILES);
+		await cluster.host(1).run(['cp', '-rp', `${ROOT}/tree`, SOURCE]);
 		const idle = delay(IDLE_AFTER_MS);
 		// A mirror is quiet once no writer is announced, and its node has read all journals once more.
 		for (const host of store.hosts)
@@ -143,6 +170,12 @@ nativeTest(
 			});
 		await idle;
 		if (!(await isIdleWithinBudget(t, cluster, cluster.host(2)))) exceeded.push('idle');
+		// Under a lease the overlay sends few requests too, so the budget alone would not show that it is bypassed.
+		const reads = await countOverlayReads(cluster.host(1), async () =>
+			check('unchanged apply', async () => applyUnchanged(t, store)),
+		);
+		t.log(`unchanged apply: ${reads} reads through the overlay`);
+		if (reads >= FILES) exceeded.push('reads of apply through the overlay');
 		await waitForMirrors(store);
 		await check('quiet reading', async () => readTree(store, FILES));
 		await check('light reading', async () => readLightly(store, 2));

@@ -65,7 +65,8 @@ const toTiming = (timesMs: readonly number[]): Timing => ({
 	ms: timesMs.reduce((sum, ms) => sum + ms) / timesMs.length,
 });
 
-const measure = async (store: Store, action: () => Promise<Timing>): Promise<Measurement> => {
+/** Counts the requests of all nodes during an action. */
+export const measure = async (store: Store, action: () => Promise<Timing>): Promise<Measurement> => {
 	const startMs = performance.now();
 	await store.takeRequests?.();
 	const timing = await action();
