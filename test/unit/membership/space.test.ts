@@ -1,6 +1,11 @@
 /** The levels of a brick's free space. */
 import test from 'ava';
-import {classifySpace, describeSpace, type DiskStatistics} from '../../../src/membership/space.ts';
+import {
+	classifySpace,
+	describeQuota,
+	describeSpace,
+	type DiskStatistics,
+} from '../../../src/membership/space.ts';
 
 const BLOCKS_PER_MIB = 256;
 const TEN_TIB = 10 << 20;
@@ -39,4 +44,10 @@ test('leaves a level only well above its threshold', t => {
 	const after = (from: number, to: number): string =>
 		classifySpace(disk(1000, to), classifySpace(disk(1000, from))).level;
 	t.deepEqual([after(63, 70), after(63, 72), after(127, 140), after(127, 144)], ['full', 'low', 'low', 'ok']);
+});
+
+test('describes the usage of the quota, or says that it is unknown', t => {
+	const limitBytes = 256 << 20;
+	t.is(describeQuota({usedBytes: 3 << 19, limitBytes}), '1.5 of 256 MiB used');
+	t.is(describeQuota({usedBytes: null, limitBytes}), '256 MiB, usage unknown');
 });
