@@ -120,6 +120,7 @@ test('a change selects the tests of its folder, the users of a helper, or all te
 	const select = (path: string): string[] => listAffectedTests([path]).filter(isNative).map(toName);
 	t.deepEqual(select('src/store/transaction/gone.ts'), [
 		'cluster/apply',
+		'cluster/quota',
 		'cluster/smoke',
 		'crash/commit',
 		'daemon/apply',
