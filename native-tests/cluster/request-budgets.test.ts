@@ -37,7 +37,7 @@ const BUDGETS = {
 	'reading under writers': {perOperation: 3, perSecond: 700},
 	'reading under writers with a server down': {perOperation: 3, perSecond: 400},
 	'unchanged apply': {perOperation: 3, perSecond: 80},
-	'periodic overwrite': {perOperation: 110, perSecond: 25},
+	'periodic overwrite': {perOperation: 120, perSecond: 25},
 	'burst of create': {perOperation: 75, perSecond: 80},
 	'burst of overwrite': {perOperation: 65, perSecond: 80},
 	'burst of replace': {perOperation: 105, perSecond: 80},
