@@ -33,14 +33,15 @@ test('lets a heal remove every name of a file, and retains one link and all dire
 	fs.mkdirSync(join(directory, 'dir-gfid'), {recursive: true});
 	fs.writeFileSync(join(brick, 'a'), 'content');
 	for (const name of ['b', 'c']) fs.linkSync(join(brick, 'a'), join(brick, name));
-	for (const name of ['a', 'b', 'c']) {
+	for (const [index, name] of ['a', 'b', 'c'].entries()) {
 		fs.renameSync(join(brick, name), join(directory, 'gfid'));
-		await until('the name is free', () => !fs.existsSync(join(directory, 'gfid')));
+		// A link that arrived before this report could share it.
+		await until('the link is reported', () => reported.length > index);
+		t.false(fs.existsSync(join(directory, 'gfid')));
 	}
 	t.deepEqual(fs.readdirSync(brick), ['anonymous']);
 	t.deepEqual(fs.readdirSync(directory).sort(), ['GFID', 'dir-gfid']);
 	t.is(fs.readFileSync(join(directory, 'GFID'), 'utf8'), 'content');
-	await until('each link is reported', () => reported.length === 3);
 	t.deepEqual(reported, ['gfid', 'gfid', 'gfid']);
 	t.deepEqual(logged, []);
 });
