@@ -15,6 +15,8 @@ import {
 import {extractSource} from '../../../../src/cli/files/apply.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
 import {compileExclusions} from '../../../../src/store/transaction/exclusions.ts';
+import {cstring} from '../../../../src/system/posix/libc.ts';
+import {lsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
 
 const {signal} = new AbortController();
@@ -137,11 +139,10 @@ test('refuses an archive with an ACL only if its access is used', async t => {
 
 test('refuses a directory with an ACL', async t => {
 	// u::rw,u:1000:r,g::-,m::r,o::- in the format of linux/posix_acl_xattr.h.
-	const acl = '0x0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
-	const cwd = prepare(
-		t,
-		`touch src/key; setfattr -n system.posix_acl_access -v ${acl} src/key; ln -s ../src/key root/link`,
-	);
+	const acl = '0200000001000600ffffffff02000400e803000004000000ffffffff10000400ffffffff20000000ffffffff';
+	const cwd = prepare(t, 'touch src/key; ln -s ../src/key root/link');
+	const [path, attribute] = [cstring(join(cwd, 'src/key')), cstring('system.posix_acl_access')];
+	t.is(lsetxattr(path, attribute, Buffer.from(acl, 'hex')), 0);
 	const check = async (name: string) => requireNoAcls(await scanSource(join(cwd, name), '', signal));
 	await t.throwsAsync(check('src'), {code: 'HEKAFS_REFUSED', message: /src\/key has an ACL/});
 	await t.notThrowsAsync(check('root'));
