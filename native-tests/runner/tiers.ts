@@ -99,7 +99,7 @@ const SMOKE = /\/cluster\/smoke\./;
 /** What the quick tier runs instead of a cluster, on a machine that can mount but cannot create a lab. */
 const SINGLE_NODE = /\/(daemon\/history|overlay\/gate)\./;
 const OTHER_GLUSTER =
-	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|durable-brick|hang-up))\./;
+	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|directory-heal|durable-brick|hang-up))\./;
 /** A program that `soak` runs, and that patterns select like a test file. */
 export const CRASH_CASES = 'native-tests/crash/main.ts';
 const SCHEDULES = bySize({small: 1000, full: 10_000});

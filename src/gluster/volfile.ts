@@ -351,6 +351,17 @@ export const shdVolfile = (options: ClientVolfileOptions, isPartial = false): st
 		}),
 	);
 
+/** Generates the volfile of a mount that heals like a partial self-heal daemon, but on request. Throws like `clientVolfile`. */
+export const directoryHealVolfile = (options: ClientVolfileOptions): string =>
+	formatVolfile(
+		buildReplicaGraph(options, {
+			...SHD_AFR_OPTIONS,
+			...PARTIAL_AFR_OPTIONS,
+			'background-self-heal-count': 0,
+			'heal-wait-queue-length': 0,
+		}),
+	);
+
 /** Generates the volfile with which glfsheal counts and lists pending heals. Throws like `clientVolfile`. */
 export const countingVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile(buildReplicaGraph(options, GLFSHEAL_AFR_OPTIONS));

@@ -36,6 +36,7 @@ import {abortConnects, ClientSockets} from '../gluster/client-sockets.ts';
 import {removeHiddenLinks} from '../gluster/hidden-links.ts';
 import {hasPendingHeals, isIndexEmpty, resolveGfid} from '../gluster/brick-tree.ts';
 import {BrickInspector} from '../gluster/brick-inspector.ts';
+import {healDirectories} from '../gluster/directory-heal.ts';
 import {DirtyFlags, repairPartialCreates} from '../gluster/dirty-flags.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../gluster/heal-index.ts';
 import {readSyncRecord, writeSyncRecord} from '../gluster/sync-record.ts';
@@ -60,6 +61,7 @@ import {
 	clientName,
 	clientVolfile,
 	countingVolfile,
+	directoryHealVolfile,
 	isPartialShdVolfile,
 	shdVolfile,
 } from '../gluster/volfile.ts';
@@ -365,6 +367,19 @@ export class GlusterPorts implements MountPort, BrickPort {
 			logFile: path.join(this.#options.logDirectory, 'self-heal.log'),
 		});
 	}
+
+	readonly healDirectories: BrickPort['healDirectories'] = async (directory, set, under, isWanted) => {
+		const {addressOf, family, tls} = this;
+		const runDirectory = path.join(this.#options.runDirectory, 'heal');
+		const mount = {
+			volfile: directoryHealVolfile({set, under, addressOf, family, tls}),
+			directory: path.join(runDirectory, 'directories'),
+			runDirectory,
+			name: 'directories',
+			logFile: path.join(this.#options.logDirectory, 'repair.log'),
+		};
+		await healDirectories(directory, listClientNames(set), mount, isWanted);
+	};
 
 	async stopSelfHeal(): Promise<void> {
 		await stopShd(this.#options.runDirectory);

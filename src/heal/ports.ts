@@ -103,6 +103,16 @@ export interface BrickPort {
 	 * @param kind `partial` if a server that may return is not in `set`; see `markOmitted`. Default: `full`.
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet, kind?: SelfHealKind): Promise<void>;
+	/**
+	 * Heals the local brick's pending directories, parents first, as a partial self-heal daemon with these sets would.
+	 * @param isWanted Called before each directory. Returns false to stop.
+	 */
+	healDirectories(
+		directory: string,
+		set: ServerSet,
+		under: ServerSet,
+		isWanted: () => boolean,
+	): Promise<void>;
 	stopSelfHeal(): Promise<void>;
 	/** Returns the kind of this node's self-heal daemon; undefined if none is running. */
 	findSelfHeal(): Promise<SelfHealKind | undefined>;

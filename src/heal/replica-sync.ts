@@ -184,7 +184,7 @@ export class ReplicaSynchronizer {
 		if (lagging.size > 0) {
 			// AFR would merge a directory that has no clean source, although a server that is down may have one.
 			const hasSource = lagging.size < up.size || heals?.splitBrain === 0;
-			if (hasSource && this.#inspected!.blamed.length > 0) await this.#startHealing(connections);
+			if (hasSource && this.#inspected!.blamed.length > 0) await this.#startHealing(directory, connections);
 			return false;
 		}
 		if (statuses.every(({record}) => isSameServers(record.servers, up)))
@@ -250,7 +250,7 @@ export class ReplicaSynchronizer {
 			this.#node.ports.log(`heal: dropped the pending heals that other servers have completed: ${dropped}`);
 	}
 
-	async #startHealing({set, up}: Connections): Promise<void> {
+	async #startHealing(directory: string, {set, up}: Connections): Promise<void> {
 		const node = this.#node;
 		const {bricks, peers, log} = node.ports;
 		const servers = set.servers.filter(({uuid}) => up.has(uuid));
@@ -263,12 +263,17 @@ export class ReplicaSynchronizer {
 			[...up].map(async uuid => (uuid === node.self ? this.handle(request) : peers.replica(uuid, request))),
 		);
 		await prepareSelfHeal(node, set, servers);
-		await node.withBrickLock(async () => {
-			if (this.#findBrick(set) !== undefined) await bricks.startSelfHeal({...set, servers}, set, 'partial');
-		});
 		log(
 			`heal: healing ${servers.map(({address}) => address).join(' and ')} without the servers that are down`,
 		);
+		const isWanted = (): boolean => this.isHealing && isSameServers([...(node.connectedServers ?? up)], up);
+		await bricks.healDirectories(directory, {...set, servers}, set, isWanted).catch((error: unknown) => {
+			log(`heal: leaving the directories to the self-heal daemon: ${describeErrorInline(error)}`);
+		});
+		await node.withBrickLock(async () => {
+			if (this.#findBrick(set) !== undefined && isWanted())
+				await bricks.startSelfHeal({...set, servers}, set, 'partial');
+		});
 	}
 
 	/** Indexes the blame for omitted servers again, once no partial daemon runs. Returns whether the index is complete. */

@@ -159,6 +159,7 @@ export class SimulatedMachine {
 				Promise.resolve(among.filter(uuid => disk(directory).listIndexed(uuid).length > 0)),
 			snapshotBlame: async directory => Promise.resolve(snapshotBlame(disk(directory), runWrite)),
 			unblockSymlinks: async () => Promise.resolve(),
+			healDirectories: async () => Promise.resolve(),
 			findMissing: async () => Promise.resolve([]),
 			readSyncRecord: async (directory, set) => {
 				const {syncRecord} = disk(directory);

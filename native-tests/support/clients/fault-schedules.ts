@@ -143,15 +143,20 @@ class FaultRun implements AsyncDisposable {
 		}
 		const programs = Object.entries(PROGRAMS);
 		for (let i = 0; i < PROGRAMS_PER_BURST; i++) {
-			const [name, [script, reference = script]] = programs[this.#release % programs.length]!;
-			const [host, release] = [random.pick(writers), String(++this.#release)];
-			this.record(`${host.name}: ${name}`);
-			assert.equal(
-				await host.shell(`${PRELUDE}; ${script}`, [ROOT, release]),
-				await runOrThrow([], ['sh', '-c', `${PRELUDE}; ${reference}`, 'sh', this.#local, release]),
-			);
+			const [name, scripts] = programs[this.#release++ % programs.length]!;
+			await this.runProgram(random.pick(writers), name, ...scripts);
 		}
 		await this.#compareTrees([pickReader()]);
+	}
+
+	/** Runs a script on a node and its stand-in on the local directory, and compares their output. */
+	async runProgram(host: Host, name: string, script: string, reference = script): Promise<void> {
+		const release = String(this.#release);
+		this.record(`${host.name}: ${name}`);
+		assert.equal(
+			await host.shell(`${PRELUDE}; ${script}`, [ROOT, release]),
+			await runOrThrow([], ['sh', '-c', `${PRELUDE}; ${reference}`, 'sh', this.#local, release]),
+		);
 	}
 
 	/** Waits until all nodes are healthy, and compares all nodes and all bricks. */
@@ -199,6 +204,8 @@ class FaultRun implements AsyncDisposable {
 	}
 }
 
+/** A self-heal daemon alone needs longer than `--write-wait` for this many levels (GLUSTER.md G51). */
+const DEEP_TREE = `rm -rf deep; mkdir -p deep${'/d'.repeat(bySize({small: 3, full: 20}))}`;
 const INTERRUPTED_WRITER = `cd ${ROOT}/interrupted; while :; do date +%N >new; mv new f; date >>log; ln -f f link; mkdir -p d; rmdir d; done`;
 
 /** Each schedule starts and ends with all nodes running and connected. */
@@ -218,6 +225,7 @@ export const FAULT_SCHEDULES = {
 		await run.start(first);
 		await run.stop(second);
 		await run.burst();
+		await run.runProgram(first, 'mkdir -p', DEEP_TREE);
 		// The second server returns with its old blame for the first, which alone has the latest changes.
 		await run.stop(third);
 		await run.start(second);
