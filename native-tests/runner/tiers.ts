@@ -53,6 +53,8 @@ const EXCLUSIVE = /\/(overlay\/leaks|gluster\/faults)\./;
 /** On a saturated machine, these would miss deadlines of hekafsd, or lose leases and so exceed their budgets. */
 const SENSITIVE =
 	/\/(checker\/consistency|membership\/growth|cluster\/(bad-disk|lost-server|restart|request-budgets))\./;
+/** At the full size, this has the `--write-wait` that ships, which a heal outlasts on a saturated machine. */
+const AWAITS_HEALS = /\/cluster\/fault-schedules\./;
 /** These start no cluster. */
 const LOCAL = new RegExp(
 	[
@@ -162,7 +164,8 @@ const withCoverage = (job: UnscheduledJob, directory: string): UnscheduledJob =>
 
 const classify = (files: readonly string[]): NonNullable<Demand['native']> => {
 	if (files.some(file => EXCLUSIVE.test(file))) return 'exclusive';
-	if (files.some(file => SENSITIVE.test(file))) return 'sensitive';
+	if (files.some(file => SENSITIVE.test(file) || (IS_FULL_SIZE && AWAITS_HEALS.test(file))))
+		return 'sensitive';
 	return files.every(file => LOCAL.test(file)) ? 'local' : 'cluster';
 };
 
