@@ -5,16 +5,17 @@
  */
 import {realpath} from 'node:fs/promises';
 import {runInBacking} from '../system/backing/backing.ts';
-import {withBeneath} from '../system/backing/files.ts';
+import {openBeneath} from '../system/backing/files.ts';
 import {procFdPath} from '../system/posix/blocking.ts';
 import {hasErrorCode} from '../system/posix/errno.ts';
-import {O} from '../system/posix/files.ts';
+import {close, O} from '../system/posix/files.ts';
 import {cstring} from '../system/posix/libc.ts';
 import {lgetxattr} from '../system/posix/pooled.ts';
 import {times} from '../system/times.ts';
 import {readBlame} from './blame.ts';
-import {readIndex} from './brick-tree.ts';
+import {CHANGELOG_OFFSETS, readIndex} from './brick-tree.ts';
 import {type ClientMountOptions, mountTemporarily} from './client-mount.ts';
+import {hideMovedDirectories} from './moved-directories.ts';
 
 /**
  * Reading this attribute runs the self-heal daemon's function on one file (`afr_heal_splitbrain_file`). It resolves no
@@ -23,50 +24,66 @@ import {type ClientMountOptions, mountTemporarily} from './client-mount.ts';
 const HEAL_XATTR = cstring('glusterfs.heal-sbrain');
 const DOT = Buffer.from('.');
 
-/** Lists the directories that blame these servers, parents first, relative to the root. */
-const listBlamed = async (brick: string, clientNames: readonly string[]): Promise<readonly Buffer[]> => {
+/** Returns the paths of the directories that blame these servers, by gfid, relative to the root. */
+const listBlamed = async (brick: string, clientNames: readonly string[]): Promise<Map<string, Buffer>> => {
 	const root = await realpath(brick, 'buffer');
-	const paths: Buffer[] = [];
-	for await (const {path, isDirectory} of readIndex(brick, 'xattrop'))
+	const paths = new Map<string, Buffer>();
+	for await (const {gfid, path, isDirectory} of readIndex(brick, 'xattrop'))
 		try {
-			if (isDirectory && (await readBlame(path, clientNames)).size > 0)
-				paths.push((await realpath(path, 'buffer')).subarray(root.length + 1));
+			const counters = isDirectory ? [...(await readBlame(path, clientNames)).values()] : [];
+			if (counters.some(counter => counter.readUInt32BE(CHANGELOG_OFFSETS.entries) > 0))
+				paths.set(gfid, (await realpath(path, 'buffer')).subarray(root.length + 1));
 		} catch (error) {
 			// The directory was removed, or is too deep for its handle.
 			if (!hasErrorCode(error, 'ENOENT', 'ELOOP')) throw error;
 		}
-	return paths.sort((a, b) => a.length - b.length);
+	return paths;
 };
 
-/** The result is of no use: the call returns no value, and a directory that is not healed stays in the index. */
-const heal = async (fd: number): Promise<unknown> =>
-	lgetxattr(procFdPath(fd, DOT), HEAL_XATTR, Buffer.alloc(0), 0);
+/** Ignores errors, as for a split brain or one of AFR's hidden directories: the directory then stays in the index. */
+const heal = async (root: number, path: Buffer): Promise<void> => {
+	const fd = await openBeneath(root, path, O.PATH | O.DIRECTORY | O.NOFOLLOW);
+	if (fd < 0) return;
+	await lgetxattr(procFdPath(fd, DOT), HEAL_XATTR, Buffer.alloc(0), 0);
+	close(fd);
+};
+
+export interface DirectoryHealOptions {
+	/** The directory of the local brick. */
+	readonly brick: string;
+	readonly filesystemId: string;
+	/** The blamed servers' client translator names: `cfs-<uuid>`. */
+	readonly clientNames: readonly string[];
+	/** A mount of `directoryHealVolfile`, which is made only if a directory is pending. */
+	readonly mount: ClientMountOptions;
+	/** A mount of the blamed brick alone. Only if that brick has no changes that the local one lacks. */
+	readonly sink?: ClientMountOptions | undefined;
+	/** Called before each directory. Returns false to stop. */
+	readonly isWanted: () => boolean;
+}
+
+const healTopDown = async (paths: Iterable<Buffer>, o: DirectoryHealOptions): Promise<void> => {
+	// A name is first looked up after its directory is healed, so each ancestor needs only one lookup.
+	await using mount = await mountTemporarily({...o.mount, cacheTimeoutS: times.fallbackMs / 1000});
+	for (const path of [...paths].sort((a, b) => a.length - b.length)) {
+		if (!o.isWanted()) return;
+		await runInBacking(mount.backing, async root => heal(root, path), {timeoutMs: times.fallbackMs});
+	}
+};
 
 /**
- * Heals the names and attributes of the directories for which a brick blames some servers. The contents of files, and
- * the directories that fail, are left to the self-heal daemon.
- * @param brick The brick directory.
- * @param clientNames The blamed servers' client translator names: `cfs-<uuid>`.
- * @param options A mount of `directoryHealVolfile`, which is made only if a directory is pending.
- * @param isWanted Called before each directory. Returns false to stop.
+ * Heals the names in the directories for which a brick blames some servers. Attributes, the contents of files, and
+ * the directories that fail are left to the self-heal daemon.
  * @throws As `mountGeneration` and `Backing.call`, or the system error. No mount is left behind.
  */
-export const healDirectories = async (
-	brick: string,
-	clientNames: readonly string[],
-	options: ClientMountOptions,
-	isWanted: () => boolean,
-): Promise<void> => {
-	const paths = await listBlamed(brick, clientNames);
-	if (paths.length === 0) return;
-	// A name is first looked up after its directory is healed, so each ancestor needs only one lookup.
-	await using mount = await mountTemporarily({...options, cacheTimeoutS: times.fallbackMs / 1000});
-	for (const path of paths) {
-		if (!isWanted()) return;
-		await runInBacking(
-			mount.backing,
-			async root => withBeneath(root, path, O.PATH | O.DIRECTORY | O.NOFOLLOW, heal),
-			{timeoutMs: times.fallbackMs},
-		);
-	}
+export const healDirectories = async (o: DirectoryHealOptions): Promise<void> => {
+	const pending = await listBlamed(o.brick, o.clientNames);
+	if (pending.size === 0) return;
+	await healTopDown(pending.values(), o);
+	const left = await listBlamed(o.brick, o.clientNames);
+	// The heal of a directory blames its new subdirectories, even empty ones.
+	const hasFailed = [...left.keys()].some(gfid => pending.has(gfid));
+	if (!hasFailed || o.sink === undefined || !o.isWanted()) return;
+	await hideMovedDirectories(o.brick, new Set(left.keys()), o.sink, o.filesystemId);
+	await healTopDown(left.values(), o);
 };

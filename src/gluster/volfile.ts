@@ -351,11 +351,13 @@ export const shdVolfile = (options: ClientVolfileOptions, isPartial = false): st
 		}),
 	);
 
-/** Generates the volfile of a mount that heals like a partial self-heal daemon, but on request. Throws like `clientVolfile`. */
+/** Generates the volfile of a mount that heals names like a partial self-heal daemon, but on request. Throws like `clientVolfile`. */
 export const directoryHealVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile(
 		buildReplicaGraph(options, {
-			...SHD_AFR_OPTIONS,
+			// With the heal of metadata, a mere lookup would overwrite attributes that differ without blame.
+			...MOUNT_AFR_OPTIONS,
+			'quorum-type': 'none',
 			...PARTIAL_AFR_OPTIONS,
 			'background-self-heal-count': 0,
 			'heal-wait-queue-length': 0,

@@ -64,6 +64,7 @@ import {
 	directoryHealVolfile,
 	isPartialShdVolfile,
 	shdVolfile,
+	singleBrickVolfile,
 } from '../gluster/volfile.ts';
 import {probeBrick} from '../membership/keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../membership/keys/key-store.ts';
@@ -368,17 +369,25 @@ export class GlusterPorts implements MountPort, BrickPort {
 		});
 	}
 
-	readonly healDirectories: BrickPort['healDirectories'] = async (directory, set, under, isWanted) => {
+	readonly healDirectories: BrickPort['healDirectories'] = async (brick, {set, under, sink, isWanted}) => {
 		const {addressOf, family, tls} = this;
+		const options = {set, under, addressOf, family, tls};
 		const runDirectory = path.join(this.#options.runDirectory, 'heal');
-		const mount = {
-			volfile: directoryHealVolfile({set, under, addressOf, family, tls}),
-			directory: path.join(runDirectory, 'directories'),
+		const describeMount = (name: string, volfile: string): ClientMountOptions => ({
+			volfile,
+			directory: path.join(runDirectory, name),
 			runDirectory,
-			name: 'directories',
+			name,
 			logFile: path.join(this.#options.logDirectory, 'repair.log'),
-		};
-		await healDirectories(directory, listClientNames(set), mount, isWanted);
+		});
+		await healDirectories({
+			brick,
+			filesystemId: set.filesystemId,
+			clientNames: listClientNames(set),
+			mount: describeMount('directories', directoryHealVolfile(options)),
+			sink: sink && describeMount('sink', singleBrickVolfile(options, sink)),
+			isWanted,
+		});
 	};
 
 	async stopSelfHeal(): Promise<void> {

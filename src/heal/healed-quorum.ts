@@ -56,6 +56,7 @@ export class HealedQuorum {
 
 	/** Prevents further polls. A running one is not awaited, because it may be blocked on the brick's disk. */
 	stop(): void {
+		this.replica.stop();
 		void this.#task.stop();
 	}
 

@@ -103,15 +103,17 @@ export interface BrickPort {
 	 * @param kind `partial` if a server that may return is not in `set`; see `markOmitted`. Default: `full`.
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet, kind?: SelfHealKind): Promise<void>;
-	/**
-	 * Heals the local brick's pending directories, parents first, as a partial self-heal daemon with these sets would.
-	 * @param isWanted Called before each directory. Returns false to stop.
-	 */
+	/** Heals the local brick's pending directories, parents first, as a partial self-heal daemon with these sets would. */
 	healDirectories(
 		directory: string,
-		set: ServerSet,
-		under: ServerSet,
-		isWanted: () => boolean,
+		options: {
+			readonly set: ServerSet;
+			readonly under: ServerSet;
+			/** The only server of `set` that lacks changes, if there is just one. */
+			readonly sink: Server | undefined;
+			/** Called before each directory. Returns false to stop. */
+			readonly isWanted: () => boolean;
+		},
 	): Promise<void>;
 	stopSelfHeal(): Promise<void>;
 	/** Returns the kind of this node's self-heal daemon; undefined if none is running. */

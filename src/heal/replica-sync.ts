@@ -79,6 +79,9 @@ export class ReplicaSynchronizer {
 	#adoptedFor: Connections | undefined;
 	#blameCurrentFor: Connections | undefined;
 	#isHealing = false;
+	/** A call of the mount that heals directories cannot be cancelled, and drops index entries as the daemon does. */
+	#isHealingDirectories = false;
+	#isStopped = false;
 	/** Counts the requests to mark the index, so that a mark that is renewed during a rebuild stays. */
 	#marks = 0;
 	#marksAtInspection = 0;
@@ -90,6 +93,11 @@ export class ReplicaSynchronizer {
 	/** Whether the self-heal daemon is to be a partial one, which the control loop must then leave alone. */
 	get isHealing(): boolean {
 		return this.#isHealing && !this.#node.changing;
+	}
+
+	/** Cancels a heal that is being started. Its daemon would outlive hekafsd. */
+	stop(): void {
+		this.#isStopped = true;
 	}
 
 	/** Whether each of the connected servers has dropped its obsolete blame, or cannot do so. */
@@ -125,7 +133,8 @@ export class ReplicaSynchronizer {
 			blamed:
 				inspected !== undefined && isSameServers(list, inspected.connections.up) ? inspected.blamed : null,
 			record,
-			isHealingPartially: this.isHealing || (await bricks.findSelfHeal()) === 'partial',
+			isHealingPartially:
+				this.isHealing || this.#isHealingDirectories || (await bricks.findSelfHeal()) === 'partial',
 			missing: gfids && (await bricks.findMissing(directory, gfids)),
 		};
 	}
@@ -184,7 +193,8 @@ export class ReplicaSynchronizer {
 		if (lagging.size > 0) {
 			// AFR would merge a directory that has no clean source, although a server that is down may have one.
 			const hasSource = lagging.size < up.size || heals?.splitBrain === 0;
-			if (hasSource && this.#inspected!.blamed.length > 0) await this.#startHealing(directory, connections);
+			if (hasSource && this.#inspected!.blamed.length > 0)
+				await this.#startHealing(directory, connections, lagging);
 			return false;
 		}
 		if (statuses.every(({record}) => isSameServers(record.servers, up)))
@@ -250,7 +260,11 @@ export class ReplicaSynchronizer {
 			this.#node.ports.log(`heal: dropped the pending heals that other servers have completed: ${dropped}`);
 	}
 
-	async #startHealing(directory: string, {set, up}: Connections): Promise<void> {
+	async #startHealing(
+		directory: string,
+		{set, up}: Connections,
+		lagging: ReadonlySet<NodeUuid>,
+	): Promise<void> {
 		const node = this.#node;
 		const {bricks, peers, log} = node.ports;
 		const servers = set.servers.filter(({uuid}) => up.has(uuid));
@@ -266,10 +280,15 @@ export class ReplicaSynchronizer {
 		log(
 			`heal: healing ${servers.map(({address}) => address).join(' and ')} without the servers that are down`,
 		);
-		const isWanted = (): boolean => this.isHealing && isSameServers([...(node.connectedServers ?? up)], up);
-		await bricks.healDirectories(directory, {...set, servers}, set, isWanted).catch((error: unknown) => {
+		const isWanted = (): boolean =>
+			!this.#isStopped && this.isHealing && isSameServers([...(node.connectedServers ?? up)], up);
+		const sink = lagging.size === 1 ? servers.find(({uuid}) => lagging.has(uuid)) : undefined;
+		const options = {set: {...set, servers}, under: set, sink, isWanted};
+		this.#isHealingDirectories = true;
+		await bricks.healDirectories(directory, options).catch((error: unknown) => {
 			log(`heal: leaving the directories to the self-heal daemon: ${describeErrorInline(error)}`);
 		});
+		this.#isHealingDirectories = false;
 		await node.withBrickLock(async () => {
 			if (this.#findBrick(set) !== undefined && isWanted())
 				await bricks.startSelfHeal({...set, servers}, set, 'partial');

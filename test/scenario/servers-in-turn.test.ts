@@ -1,5 +1,6 @@
 /** Simulation: servers fail in turn, before the heal of the previous one has ended (invariant P20). */
 import test from 'ava';
+import {computeSetId} from '../../src/membership/server-set.ts';
 import {times} from '../../src/system/times.ts';
 import {countBlamedPaths} from '../support/memory-bricks.ts';
 import {uuidOf} from '../support/sets.ts';
@@ -51,6 +52,39 @@ test('writes wait while the heal is stuck, and the reason names the servers', as
 	}
 	run.cluster.startDaemon(run.cluster.machine(1));
 	t.true((await countWrites(run)) > 0, 'the return of the server is a remedy');
+});
+
+/** Returns a cluster in which server 2 is healing directories, until `finish` is called. */
+const holdDirectoryHeal = async (): Promise<{run: SimulatedRun; finish: () => void}> => {
+	let finish = (): void => undefined;
+	const run = await leaveUnhealed(({cluster}) => {
+		Object.assign(cluster.daemon(2).node.ports.bricks, {
+			healDirectories: async () => new Promise<void>(resolve => void (finish = resolve)),
+		});
+	});
+	await run.advance(NOTICE_MS);
+	return {run, finish};
+};
+
+test('starts no self-heal daemon if hekafsd is stopped during the heal of directories', async t => {
+	for (const isStopped of [false, true]) {
+		const {run, finish} = await holdDirectoryHeal();
+		const {node, loop} = run.cluster.daemon(2);
+		const started: unknown[] = [];
+		node.ports.bricks.startSelfHeal = async (_set, _under, kind) => Promise.resolve(void started.push(kind));
+		if (isStopped) loop.quorum.stop();
+		finish();
+		await run.advance(times.tickMs);
+		t.is(started.includes('partial'), !isStopped);
+	}
+});
+
+test('reports a partial heal while directories are healed, even if a change of the server set has begun', async t => {
+	const {run} = await holdDirectoryHeal();
+	const {node, loop} = run.cluster.daemon(2);
+	Object.defineProperty(node, 'changing', {value: true});
+	const {isHealingPartially} = await loop.quorum.replica.handle({setId: computeSetId(node.state!.set)});
+	t.true(isHealingPartially);
 });
 
 for (const left of [2, 3])

@@ -28,7 +28,7 @@ const ROUND_TIMEOUT_MS = 600_000;
 
 /** Random calls stay in `calls`. A writer that loses power leaves `interrupted` in a state that cannot be predicted. */
 const SETUP = `cd "$1" && rm -rf -- * && umask 022 && git init -q --template= -b main repo &&
-	mkdir calls synced applied interrupted && cd calls && mkdir a b && touch a/a b/b c`;
+	mkdir -p calls synced applied interrupted parent/moved && cd calls && mkdir a b && touch a/a b/b c`;
 /** Starts each program in the tree $1, with a release in $src whose names and contents depend on the number $2. */
 const PRELUDE = `set -e; umask 022; cd "$1"; src=$(mktemp -d); trap 'rm -r "$src"' EXIT; chmod 755 "$src"; mkdir "$src/d$(($2 % 2))"
 	for name in kept "f$(($2 % 3))" "d$(($2 % 2))/f"; do echo "$2" >"$src/$name"; done`;
@@ -206,6 +206,8 @@ class FaultRun implements AsyncDisposable {
 
 /** A self-heal daemon alone needs longer than `--write-wait` for this many levels (GLUSTER.md G51). */
 const DEEP_TREE = `rm -rf deep; mkdir -p deep${'/d'.repeat(bySize({small: 3, full: 20}))}`;
+/** A self-heal daemon alone never heals the new parent (GLUSTER.md G52). */
+const REPLACE_PARENT = 'mv parent/moved .; rmdir parent; mkdir parent; mv moved parent';
 const INTERRUPTED_WRITER = `cd ${ROOT}/interrupted; while :; do date +%N >new; mv new f; date >>log; ln -f f link; mkdir -p d; rmdir d; done`;
 
 /** Each schedule starts and ends with all nodes running and connected. */
@@ -226,6 +228,7 @@ export const FAULT_SCHEDULES = {
 		await run.stop(second);
 		await run.burst();
 		await run.runProgram(first, 'mkdir -p', DEEP_TREE);
+		await run.runProgram(first, 'mv', REPLACE_PARENT);
 		// The second server returns with its old blame for the first, which alone has the latest changes.
 		await run.stop(third);
 		await run.start(second);

@@ -112,6 +112,34 @@ export const clientVolfile = (bricks: readonly TestBrick[], exported: string, vo
 		volume('top', 'debug/io-stats', [], ['utime']),
 	].join('');
 
+/** Client volfile of one brick, without AFR. */
+export const singleBrickVolfile = client;
+
+/** Client volfile of a mount that heals names only on request, and by comparing whole directories. */
+export const directoryHealVolfile = (
+	bricks: readonly TestBrick[],
+	exported: string,
+	volumeId: string,
+): string =>
+	[
+		...bricks.map(brick => client(brick, exported)),
+		volume(
+			'afr',
+			'cluster/replicate',
+			[
+				`afr-pending-xattr ${bricks.map(brick => brick.name).join(',')}`,
+				`volume-id ${volumeId}`,
+				'use-anonymous-inode yes',
+				'quorum-type none',
+				'entry-self-heal on',
+				'granular-entry-heal off',
+				'background-self-heal-count 0',
+				'heal-wait-queue-length 0',
+			],
+			bricks.map(brick => brick.name),
+		),
+	].join('');
+
 /** Client volfile of a mount in which each write fails. */
 export const failingVolfile = (bricks: readonly TestBrick[], exported: string, volumeId: string): string =>
 	clientVolfile(bricks, exported, volumeId) +

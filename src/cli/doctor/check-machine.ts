@@ -304,7 +304,8 @@ const checkStaleMounts = async function* ({
 	// Until a mount succeeds, hekafsd retries with a new generation each time.
 	if (generation === 0) throw new Error('hekafsd has not mounted the volume yet');
 	const table = readMountTable();
-	const [generations, repairs] = [join(run, 'gen/'), join(run, 'single/')];
+	const generations = join(run, 'gen/');
+	const repairs = [join(run, 'single/'), join(run, 'heal/')];
 	const candidates = [
 		...mountsBelow(table, run).filter(({type}) => type === GLUSTER_MOUNT_TYPE),
 		...table.filter(({type}) => type === OVERLAY_TYPE),
@@ -316,7 +317,7 @@ const checkStaleMounts = async function* ({
 		const pid = await findServingProcess(path);
 		// hekafsd may have mounted a newer generation since it sent its report, and repairs use mounts of their own.
 		const isNewer = path.startsWith(generations) && Number(path.slice(generations.length)) > generation;
-		if (pid !== null && (isNewer || path.startsWith(repairs))) continue;
+		if (pid !== null && (isNewer || repairs.some(each => path.startsWith(each)))) continue;
 		yield staleMountFinding(path, pid);
 	}
 };
