@@ -84,6 +84,6 @@ export const healDirectories = async (o: DirectoryHealOptions): Promise<void> =>
 	// The heal of a directory blames its new subdirectories, even empty ones.
 	const hasFailed = [...left.keys()].some(gfid => pending.has(gfid));
 	if (!hasFailed || o.sink === undefined || !o.isWanted()) return;
-	await hideMovedDirectories(o.brick, new Set(left.keys()), o.sink, o.filesystemId);
+	await hideMovedDirectories(o.brick, new Set(left.keys()), o.sink, o);
 	await healTopDown(left.values(), o);
 };

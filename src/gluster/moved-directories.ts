@@ -41,13 +41,14 @@ const withAncestors = async (brick: string, gfids: ReadonlySet<string>): Promise
  * @param brick The directory of the local brick, which must have all changes.
  * @param blamed The gfids of the directories for which it blames the other brick.
  * @param sink A mount of the other brick alone.
+ * @param isWanted Must turn false when writes may resume: the renames take no lock, and would mistake a running one.
  * @throws As `mountGeneration` and `Backing.call`. No mount is left behind.
  */
 export const hideMovedDirectories = async (
 	brick: string,
 	blamed: ReadonlySet<string>,
 	sink: ClientMountOptions,
-	filesystemId: string,
+	{filesystemId, isWanted}: {readonly filesystemId: string; readonly isWanted: () => boolean},
 ): Promise<void> => {
 	const hidden = assumeBytePath(ANONYMOUS_INODE_PREFIX + filesystemId);
 	// Any other directory has the same subtree on both bricks, unless it was removed.
@@ -64,7 +65,7 @@ export const hideMovedDirectories = async (
 			if (place === undefined || mayDiffer.has(gfid)) await visit(root, path, gfid);
 			const isMoved = place !== undefined && (place.parent !== parent || place.name !== name);
 			// Only the pending heal of the new parent brings the directory back.
-			if (isMoved && directory !== hidden && blamed.has(place.parent))
+			if (isMoved && directory !== hidden && blamed.has(place.parent) && isWanted())
 				await rename(locate(path), locate(joinPath(hidden, assumeBytePath(gfid))));
 		}
 	};
