@@ -130,6 +130,8 @@ PY`);
 				t.is(await probe('g2'), '[4, 5, 10, 11]');
 				await ok('touch $B/go');
 				await holder;
+				// The kernel sends RELEASE after close(2) has returned, and the probe bypasses the overlay.
+				await ok('flock $B/../g2/l true');
 				t.regex(await probe('g2'), /^flock free\n\[0, 1, 2/);
 			} finally {
 				await ok('cd $B/..; umount -l g1; umount -l g2');
