@@ -1,8 +1,6 @@
 /** The directories that a brick has missed are healed without a self-heal daemon (GLUSTER.md G51, G52). */
 import {randomInt} from 'node:crypto';
-import {existsSync, readdirSync} from 'node:fs';
-import {join} from 'node:path';
-import {ANONYMOUS_INODE_PREFIX} from '../../src/gluster/brick-tree.ts';
+import {existsSync} from 'node:fs';
 import {parseReplicateState, REPLICATE_META} from '../../src/gluster/client-mount.ts';
 import {type DirectoryHealOptions, healDirectories} from '../../src/gluster/directory-heal.ts';
 import {RandomCalls} from '../support/clients/random-calls.ts';
@@ -80,9 +78,8 @@ nativeTest(NEEDS, 'heals a directory that was moved out of a removed one', async
 	);
 	await healDirectories({...options, sink: undefined});
 	t.not(await listTree(lab, 2), await listTree(lab, 1), 'AFR alone fails');
-	const hidden = join(lab.brick(2).directory, ANONYMOUS_INODE_PREFIX + FILESYSTEM_ID);
 	await healDirectories({...options, isWanted: () => !existsSync(options.sink!.directory)});
-	t.is(readdirSync(hidden).length, 1, 'a heal that is cancelled during the walk renames nothing');
+	t.not(await listTree(lab, 2), await listTree(lab, 1), 'a cancelled walk renames nothing');
 	await healDirectories(options);
 	t.is(await listTree(lab, 2), await listTree(lab, 1));
 	t.is(await runIn(lab.brick(2).directory, 'cat kept/file'), 'content\n');

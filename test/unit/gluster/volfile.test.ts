@@ -5,6 +5,7 @@ import {
 	brickVolfile,
 	type BrickVolfileOptions,
 	clientVolfile,
+	directoryHealVolfile,
 	exportName,
 	formatVolfile,
 	isPartialShdVolfile,
@@ -52,6 +53,18 @@ test('recognizes the volfile of a partial self-heal daemon', t => {
 	t.false(isPartialShdVolfile(shdVolfile(options)));
 	t.true(isPartialShdVolfile(shdVolfile(options, true)));
 	t.regex(shdVolfile(options, true), /granular-entry-heal off\n/);
+});
+
+test('the mount that heals directories heals only names, and keeps the records for an omitted server', t => {
+	const text = directoryHealVolfile({tls, set: setOf(1, [1, 2])});
+	t.true(isPartialShdVolfile(text));
+	for (const option of [
+		'granular-entry-heal off',
+		'metadata-self-heal off',
+		'data-self-heal off',
+		'entry-self-heal on',
+	])
+		t.true(text.includes(` option ${option}\n`), option);
 });
 
 test('connects to a server at an IPv6 address', t => {
