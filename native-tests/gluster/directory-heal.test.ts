@@ -50,7 +50,7 @@ const missChanges = async (
 		clientNames: ['cfs-2'],
 		mount: {...lab.mountOptions(2), volfile: directoryHealVolfile(lab.bricks(2), EXPORTED, FILESYSTEM_ID)},
 		sink: {...lab.mountOptions(2), volfile: singleBrickVolfile(lab.brick(2), EXPORTED)},
-		isWanted: () => true,
+		shouldContinue: () => true,
 	};
 };
 
@@ -63,7 +63,7 @@ nativeTest(NEEDS, 'heals a deep tree, parents first, unless it is cancelled', as
 		mv "$top/moved" .; mkdir moved/new`,
 	);
 	const outdated = await listTree(lab, 2);
-	await healDirectories({...options, isWanted: () => false});
+	await healDirectories({...options, shouldContinue: () => false});
 	t.is(await listTree(lab, 2), outdated);
 	await healDirectories(options);
 	t.is(await listTree(lab, 2), await listTree(lab, 1));
@@ -78,7 +78,7 @@ nativeTest(NEEDS, 'heals a directory that was moved out of a removed one', async
 	);
 	await healDirectories({...options, sink: undefined});
 	t.not(await listTree(lab, 2), await listTree(lab, 1), 'AFR alone fails');
-	await healDirectories({...options, isWanted: () => !existsSync(options.sink!.directory)});
+	await healDirectories({...options, shouldContinue: () => !existsSync(options.sink!.directory)});
 	t.not(await listTree(lab, 2), await listTree(lab, 1), 'a cancelled walk renames nothing');
 	await healDirectories(options);
 	t.is(await listTree(lab, 2), await listTree(lab, 1));

@@ -15,7 +15,7 @@ import {times} from '../system/times.ts';
 import {readBlame} from './blame.ts';
 import {CHANGELOG_OFFSETS, readIndex} from './brick-tree.ts';
 import {type ClientMountOptions, mountTemporarily} from './client-mount.ts';
-import {hideMovedDirectories} from './moved-directories.ts';
+import {prepareMovedDirectories} from './moved-directories.ts';
 
 /**
  * Reading this attribute runs the self-heal daemon's function on one file (`afr_heal_splitbrain_file`). It resolves no
@@ -40,8 +40,8 @@ const listBlamed = async (brick: string, clientNames: readonly string[]): Promis
 	return paths;
 };
 
-/** Ignores errors, as for a split brain or one of AFR's hidden directories: the directory then stays in the index. */
-const heal = async (root: number, path: Buffer): Promise<void> => {
+/** Ignores errors, such as those for a split brain or the anonymous inode directory: the directory then stays in the index. */
+const healDirectory = async (root: number, path: Buffer): Promise<void> => {
 	const fd = await openBeneath(root, path, O.PATH | O.DIRECTORY | O.NOFOLLOW);
 	if (fd < 0) return;
 	await lgetxattr(procFdPath(fd, DOT), HEAL_XATTR, Buffer.alloc(0), 0);
@@ -59,15 +59,15 @@ export interface DirectoryHealOptions {
 	/** A mount of the blamed brick alone. Only if that brick has no changes that the local one lacks. */
 	readonly sink?: ClientMountOptions | undefined;
 	/** Called before each directory. Returns false to stop. */
-	readonly isWanted: () => boolean;
+	readonly shouldContinue: () => boolean;
 }
 
 const healTopDown = async (paths: Iterable<Buffer>, o: DirectoryHealOptions): Promise<void> => {
 	// A name is first looked up after its directory is healed, so each ancestor needs only one lookup.
 	await using mount = await mountTemporarily({...o.mount, cacheTimeoutS: times.fallbackMs / 1000});
 	for (const path of [...paths].sort((a, b) => a.length - b.length)) {
-		if (!o.isWanted()) return;
-		await runInBacking(mount.backing, async root => heal(root, path), {timeoutMs: times.fallbackMs});
+		if (!o.shouldContinue()) return;
+		await runInBacking(mount.backing, async root => healDirectory(root, path), {timeoutMs: times.fallbackMs});
 	}
 };
 
@@ -83,7 +83,7 @@ export const healDirectories = async (o: DirectoryHealOptions): Promise<void> =>
 	const left = await listBlamed(o.brick, o.clientNames);
 	// The heal of a directory blames its new subdirectories, even empty ones.
 	const hasFailed = [...left.keys()].some(gfid => pending.has(gfid));
-	if (!hasFailed || o.sink === undefined || !o.isWanted()) return;
-	await hideMovedDirectories(o.brick, new Set(left.keys()), o.sink, o);
+	if (!hasFailed || o.sink === undefined || !o.shouldContinue()) return;
+	await prepareMovedDirectories(o.brick, new Set(left.keys()), o.sink, o);
 	await healTopDown(left.values(), o);
 };

@@ -369,7 +369,10 @@ export class GlusterPorts implements MountPort, BrickPort {
 		});
 	}
 
-	readonly healDirectories: BrickPort['healDirectories'] = async (brick, {set, under, sink, isWanted}) => {
+	readonly healDirectories: BrickPort['healDirectories'] = async (
+		brick,
+		{set, under, sink, shouldContinue},
+	) => {
 		const {addressOf, family, tls} = this;
 		const options = {set, under, addressOf, family, tls};
 		const runDirectory = path.join(this.#options.runDirectory, 'heal');
@@ -386,7 +389,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 			clientNames: listClientNames(set),
 			mount: describeMount('directories', directoryHealVolfile(options)),
 			sink: sink && describeMount('sink', singleBrickVolfile(options, sink)),
-			isWanted,
+			shouldContinue,
 		});
 	};
 

@@ -112,7 +112,7 @@ export interface BrickPort {
 			/** The only server of `set` that lacks changes, if there is just one. */
 			readonly sink: Server | undefined;
 			/** Called before each directory. Returns false to stop. */
-			readonly isWanted: () => boolean;
+			readonly shouldContinue: () => boolean;
 		},
 	): Promise<void>;
 	stopSelfHeal(): Promise<void>;

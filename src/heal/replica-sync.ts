@@ -280,17 +280,17 @@ export class ReplicaSynchronizer {
 		log(
 			`heal: healing ${servers.map(({address}) => address).join(' and ')} without the servers that are down`,
 		);
-		const isWanted = (): boolean =>
+		const shouldContinue = (): boolean =>
 			!this.#isStopped && this.isHealing && isSameServers([...(node.connectedServers ?? up)], up);
 		const sink = lagging.size === 1 ? servers.find(({uuid}) => lagging.has(uuid)) : undefined;
-		const options = {set: {...set, servers}, under: set, sink, isWanted};
+		const options = {set: {...set, servers}, under: set, sink, shouldContinue};
 		this.#isHealingDirectories = true;
 		await bricks.healDirectories(directory, options).catch((error: unknown) => {
 			log(`heal: leaving the directories to the self-heal daemon: ${describeErrorInline(error)}`);
 		});
 		this.#isHealingDirectories = false;
 		await node.withBrickLock(async () => {
-			if (this.#findBrick(set) !== undefined && isWanted())
+			if (this.#findBrick(set) !== undefined && shouldContinue())
 				await bricks.startSelfHeal({...set, servers}, set, 'partial');
 		});
 	}
