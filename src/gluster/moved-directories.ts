@@ -1,7 +1,7 @@
 /**
  * Prepares a brick for the heal of directories that were moved in its absence. AFR takes such a directory only from the
- * top of the brick's anonymous inode directory, and puts it there only when it heals the former parent. If that parent was removed,
- * the new parent is never healed (GLUSTER.md G52).
+ * top of the brick's anonymous inode directory, and puts it there only when it heals the former parent. If that
+ * parent was removed, the new parent is never healed (GLUSTER.md G52).
  */
 import {readdir, readlink, rename} from 'node:fs/promises';
 import {runInBacking} from '../system/backing/backing.ts';
@@ -36,12 +36,13 @@ const withAncestors = async (brick: string, gfids: ReadonlySet<string>): Promise
 };
 
 /**
- * Renames each directory that a pending directory lacks on the other brick to that brick's anonymous inode directory, as the heal
- * of its former parent would. Call after a heal has failed, which creates the anonymous inode directory.
+ * Renames each directory that a pending directory lacks on the other brick to that brick's anonymous inode directory,
+ * as the heal of its former parent would. Call after a heal has failed, which creates that directory.
  * @param brick The directory of the local brick, which must have all changes.
  * @param blamed The gfids of the directories for which it blames the other brick.
  * @param sink A mount of the other brick alone.
- * @param shouldContinue Must turn false when writes may resume: the renames take no lock, and could take a running rename for a missed one.
+ * @param shouldContinue Must turn false when writes may resume: the renames take no lock, and could take a running
+ *   rename for a missed one.
  * @throws As `mountGeneration` and `Backing.call`. No mount is left behind.
  */
 export const prepareMovedDirectories = async (
