@@ -627,6 +627,7 @@ export class Controller {
 				this.#expectsFirstMount ||
 				(this.#readSource.usesMount && (node.state !== undefined || notMounted.code === 'starting')),
 			heals: this.#heals.heals,
+			countObstacle: this.#heals.obstacle,
 			lagging: this.#options.writeQuorum === 'connected' ? [] : this.quorum.lagging,
 		};
 	}

@@ -42,6 +42,8 @@ export interface ObservedState {
 	readonly mounting: boolean;
 	/** Undefined while unknown. */
 	readonly heals: HealSummary | undefined;
+	/** See `HealCounter.obstacle`. */
+	readonly countObstacle?: string | undefined;
 	/** See `HealedQuorum.lagging`. Default: none. */
 	readonly lagging?: readonly NodeUuid[] | undefined;
 }
@@ -135,9 +137,7 @@ const decideFromView = (
 		);
 	// The split-brain resolver reports its own reason, with the number of files.
 	const hasSplitBrainReason = observed.problems.some(({code}) => code === 'split-brain');
-	const heals = healReasons(observed.heals).filter(
-		({code}) => !(hasSplitBrainReason && code === 'split-brain'),
-	);
+	const heals = healReasons(observed).filter(({code}) => !(hasSplitBrainReason && code === 'split-brain'));
 	const untrusted = observed.hints.filter(({code}) => code === 'peer-untrusted');
 	// This node's own move may be why the other servers appear to be down, so its remedy comes first.
 	const ownMove = observed.problems.filter(({code}) => code === 'address-changed');
@@ -152,7 +152,7 @@ const decideFromView = (
 				: reasonFor.noHealedQuorum(mounted, up, lagging);
 		return closeGate('switching', 'agreed', [cause, ...reasons], fullVerdict);
 	}
-	const unhealed = down.length > 0 || healReasons(observed.heals).length > 0;
+	const unhealed = down.length > 0 || healReasons(observed).length > 0;
 	const full = mounted.servers.filter(({uuid}) => up.has(uuid) && observed.fullServers?.has(uuid) === true);
 	const withSpace = new Set([...up].filter(uuid => observed.fullServers?.has(uuid) !== true));
 	// Heals are counted among the reachable bricks, and again after each change of the connected ones.
@@ -211,13 +211,13 @@ const deduplicate = (reasons: readonly Reason[]): readonly Reason[] => [
 	...new Map(reasons.map(reason => [reason.code + reason.text, reason])).values(),
 ];
 
-const healReasons = (heals: HealSummary | undefined): readonly Reason[] => {
-	if (heals === undefined) return [reasonFor.healsUnknown()];
+const healReasons = ({heals, countObstacle}: ObservedState): readonly Reason[] => {
+	if (heals === undefined) return [reasonFor.healsUnknown(countObstacle)];
 	const reasons: Reason[] = [];
 	if (heals.splitBrain > 0) reasons.push(reasonFor.splitBrain(heals.splitBrain));
 	if (heals.pending > 0) reasons.push(reasonFor.healsPending(heals.pending));
-	// The count began before all servers were up, so it is incomplete.
-	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
+	if (reasons.length > 0 || heals.unreachable === 0) return reasons;
+	return [reasonFor.healsUnknown('the last count did not reach all config servers')];
 };
 
 const openGate = (

@@ -10,7 +10,7 @@ import {type ServerSet} from '../membership/server-set.ts';
 import {type ControllerState} from './controller-state.ts';
 import {localServerUuid} from './local-brick.ts';
 import {type HealSummary} from './ports.ts';
-import {describeErrorInline} from '../system/errors.ts';
+import {describeErrorInline, HekafsError} from '../system/errors.ts';
 import {getSystemCode} from '../system/posix/errno.ts';
 import {times} from '../system/times.ts';
 
@@ -87,6 +87,7 @@ export class HealCounter {
 	#result: HealSummary | undefined;
 	#isOutdated = false;
 	#lastLogged = '';
+	#obstacle: string | undefined;
 	readonly #repair: UnblamedRepair;
 	readonly #log: (text: string) => void;
 
@@ -148,6 +149,11 @@ export class HealCounter {
 		return this.#result;
 	}
 
+	/** Why the last count has failed, in words that name no file; undefined if it has not. */
+	get obstacle(): string | undefined {
+		return this.#obstacle;
+	}
+
 	/** Like `heals`, but undefined instead of a result that predates the last `invalidate`. */
 	get current(): HealSummary | undefined {
 		return this.#isOutdated ? undefined : this.#result;
@@ -191,9 +197,11 @@ export class HealCounter {
 			// A clean result changes only after the full pause, which a write in progress does not outlast.
 			this.#isHealing = counted.pending > 0 && counted.unreachable === 0 && this.#result?.pending !== 0;
 			const heals = isClean(counted) ? {...counted, pending: await this.#repair(set)} : counted;
+			this.#obstacle = undefined;
 			return invalidations === this.#invalidations && this.#record(heals, now(), now() - startMs);
 		} catch (error) {
 			this.#logUnexpected(error);
+			this.#obstacle = error instanceof HekafsError ? error.message : (getSystemCode(error) ?? 'see the log');
 			// An unknown count must remove the `healthy` sentinel too.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;
 			const known = this.#result !== undefined;

@@ -11,18 +11,18 @@ import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type ControllerState} from './controller-state.ts';
 import {type PeerRequest} from './ports.ts';
 
-const locksNotReclaimedError = (node: NodeUuid): HekafsError =>
-	new HekafsError('HEKAFS_BUSY', `node ${node} has not reclaimed all of its locks yet`, {
-		remedy: 'Wait: the node reclaims them once it is connected to all config servers.',
-	});
+/** The message is public: it becomes part of the `reason` of every node that waits for this one. */
+const notReadyError = ({self, state}: ControllerState, problem: string, remedy?: string): HekafsError => {
+	const server = state?.set.servers.find(({uuid}) => uuid === self);
+	const name = server === undefined ? `node ${self}` : `config server ${server.address}`;
+	return new HekafsError('HEKAFS_BUSY', `${name} ${problem}`, remedy === undefined ? {} : {remedy});
+};
 
-const dirtyEntriesError = (node: NodeUuid): HekafsError =>
-	new HekafsError(
-		'HEKAFS_BUSY',
-		`server ${node} has interrupted writes, so some files may not be readable yet`,
-		{
-			remedy: 'Wait: the server completes or reverts them once all config servers are up.',
-		},
+const locksNotReclaimedError = (node: ControllerState): HekafsError =>
+	notReadyError(
+		node,
+		'has not reclaimed all of its locks yet',
+		'Wait: the node reclaims them once it is connected to all config servers.',
 	);
 
 /**
@@ -30,21 +30,25 @@ const dirtyEntriesError = (node: NodeUuid): HekafsError =>
  * @throws HekafsError HEKAFS_BUSY if the node is not ready yet.
  */
 export const requireReady = async (node: ControllerState): Promise<void> => {
-	const {self, ports, state} = node;
+	const {ports, state} = node;
 	const directory = state?.brick?.directory;
 	// A node that wrote without this brick becomes healthy only after asking, even if no server has noticed the heal.
 	if (directory !== undefined && !(await ports.bricks.removeHiddenLinks(directory, state!.set.filesystemId)))
-		throw new HekafsError('HEKAFS_BUSY', `server ${self} still counts the links in a removed directory`);
+		throw notReadyError(node, 'still counts the links in a removed directory');
 	if (directory !== undefined && (await ports.bricks.hasDirtyEntries(directory)))
-		throw dirtyEntriesError(self);
+		throw notReadyError(
+			node,
+			'has interrupted writes, so some files may not be readable yet',
+			'Wait: the server completes or reverts them once all config servers are up.',
+		);
 	if (state?.brick != null && !(await ports.bricks.isIndexComplete(state.brick.directory, state.set)))
-		throw new HekafsError('HEKAFS_BUSY', `server ${self} has not listed all of its pending heals yet`);
+		throw notReadyError(node, 'has not listed all of its pending heals yet');
 	// Bricks stop during a change of the server set. A lock reclaimed at that moment would count as lost, although no
 	// other node can take it. A node with neither brick nor locks has nothing to confirm: it grants no lock before its
 	// switchover, which may be deferred.
 	if (node.changing && directory === undefined && !ports.overlay.hasLocks()) return;
-	if (node.changing) throw locksNotReclaimedError(self);
-	if (!(await ports.overlay.reclaimLocks())) throw locksNotReclaimedError(self);
+	if (node.changing) throw locksNotReclaimedError(node);
+	if (!(await ports.overlay.reclaimLocks())) throw locksNotReclaimedError(node);
 };
 
 /** Checks the readiness of all nodes. Each method throws HekafsError HEKAFS_BUSY while a node is not ready. */
@@ -120,6 +124,7 @@ export class ClusterReadiness {
  * have.
  * @throws HekafsError HEKAFS_BUSY if it has not.
  */
-export const requireLocksReclaimed = async ({self, ports: {overlay}}: ControllerState): Promise<void> => {
-	if (overlay.hasLocks() && !(await overlay.checkLocks())) throw locksNotReclaimedError(self);
+export const requireLocksReclaimed = async (node: ControllerState): Promise<void> => {
+	const {overlay} = node.ports;
+	if (overlay.hasLocks() && !(await overlay.checkLocks())) throw locksNotReclaimedError(node);
 };

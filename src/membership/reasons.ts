@@ -334,10 +334,10 @@ export const reasonFor = {
 			`Remove large files from the config filesystem with \`rm\`, or free space or inodes on ${full.map(({address}) => address).join(', ')}. Writes resume within seconds.`,
 		),
 	healsPending: (pending: number) => reason('heals-pending', describePendingHeals(pending), HEAL_REMEDY),
-	healsUnknown: () =>
+	healsUnknown: (obstacle?: string) =>
 		reason(
 			'heals-pending',
-			'still checking for pending heals, unreclaimed locks and interrupted writes',
+			`still checking for pending heals${obstacle === undefined ? '' : `: ${obstacle}`}`,
 			HEAL_REMEDY,
 		),
 	/** Names no file, because reasons are public. */

@@ -254,6 +254,16 @@ test('does not count early while a server is down, a node is not ready, or the r
 	t.false(await countsEarly(healthy, 60_000, busy));
 });
 
+test('names the cause of a failed count until one succeeds, but no path', async t => {
+	const counter = new HealCounter();
+	await countAt(counter, 0, new HekafsError('HEKAFS_BUSY', 'h3 is not ready'));
+	t.is(counter.obstacle, 'h3 is not ready');
+	await countAt(counter, 2000, systemError('EIO', 'readdir of /secret'));
+	t.is(counter.obstacle, 'EIO');
+	await countAt(counter, 4000, clean);
+	t.is(counter.obstacle, undefined);
+});
+
 test('logs a programming error of a count once, and no expected failure', async t => {
 	const logged: string[] = [];
 	const counter = new HealCounter(undefined, text => logged.push(text));

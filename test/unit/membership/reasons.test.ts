@@ -97,7 +97,8 @@ test('names the subject of a reason', t => {
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
 	// An age would be wrong by the time the reason is read.
 	t.regex(samples['reading-mirror'].text, /mirror, as of 1970-01-01T00:00:00.000Z$/);
-	t.regex(reasonFor.healsUnknown().text, /still checking for pending heals/);
+	t.is(reasonFor.healsUnknown().text, 'still checking for pending heals');
+	t.regex(reasonFor.healsUnknown('h3 is not ready').text, /heals: h3 is not ready$/);
 	t.regex(reasonFor.splitBrainFound('2 of data', true).text, /2 of data$/);
 });
 
