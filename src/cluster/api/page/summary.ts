@@ -62,10 +62,9 @@ const describeHeals = ({heals, servers}: StatusReport): StatusLine => {
 	if (heals === null) return {label: 'Heals', text: 'unknown'};
 	const {pending, splitBrain} = heals;
 	const text = `${pending === 0 ? 'none' : pending} pending${splitBrain === 0 ? '' : `, ${splitBrain} in split brain`}`;
-	// While a server is down, the heals pending for it cannot be counted, and GlusterFS heals nothing among the others either
-	// (findings/gluster-heals-wait-for-all-bricks.sh).
-	const note = pending === 0 ? ' on the servers that are up' : ' (paused while a server is down)';
-	return {label: 'Heals', text: servers.every(({up}) => up) ? text : text + note, isCritical: splitBrain > 0};
+	// The heals that are pending for a server cannot be counted while it is down.
+	const note = servers.every(({up}) => up) ? '' : ' on the servers that are up';
+	return {label: 'Heals', text: text + note, isCritical: splitBrain > 0};
 };
 
 /** A single server has nothing to compare its brick with. */

@@ -104,7 +104,7 @@ test('serves the version and last contact of other nodes', async t => {
 test('shows the progress of heals, split brain, and that a down server is not counted', t => {
 	const {summary} = renderSections(DEGRADED);
 	t.true(summary.includes('max="40" value="28"'));
-	t.regex(stripTags(summary), /Heals 12 pending, 1 in split brain \(paused while a server is down\)$/);
+	t.regex(stripTags(summary), /Heals 12 pending, 1 in split brain on the servers that are up$/);
 	const report = {...DEGRADED.report, heals: {pending: 0, splitBrain: 0}};
 	t.regex(
 		stripTags(renderSections({...DEGRADED, report}).summary),
