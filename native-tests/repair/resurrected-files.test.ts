@@ -74,6 +74,22 @@ nativeTest(NEEDS, 'link counts are right once a writer that missed a server is h
 	await Promise.all(hosts.map(async host => readUntilMirrorServes(host, async () => check(host))));
 });
 
+nativeTest(NEEDS, 'a removal has reached the brick from which its writer is cut when it returns', async t => {
+	const cluster = await fourNodes(t);
+	const [server, writer] = [cluster.host(3), cluster.host(4)];
+	await writer.shell(
+		`mkdir ${ROOT}/cut && cd ${ROOT}/cut && touch kept file1 file2 file3 && mkdir directory`,
+	);
+	await writer.cut(server);
+	await waitForSentinel(writer, 'degraded', true);
+	// A lookup could copy these names back as soon as the writer makes its next change (GLUSTER.md G53).
+	const script = `cd ${ROOT}/cut; brick=$(echo ${server.directory}/var/lib/hekafs/bricks/*/cut)
+		left() { [ ! -e "$brick/$1" ] || echo "$1"; }
+		rm file1; left file1; mv file2 new; left file2; mv file3 new; left file3; rmdir directory; left directory; left kept`;
+	t.is(await writer.shell(script), 'kept\n');
+	await cluster.lab.healNet();
+});
+
 nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
 	const cluster = await fourNodes(t);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];

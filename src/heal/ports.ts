@@ -35,6 +35,7 @@ export interface GenerationMount {
 			| 'lease'
 			| 'plugins'
 			| 'quarantine'
+			| 'removed-names'
 			| 'repair'
 			| 'barrier'
 			| 'transaction',

@@ -44,7 +44,8 @@ serve(
 		checkLinkedWrite: user.checksLinkedWrites
 			? path => callMainThread(result => post({kind: 'linked-write', path: Uint8Array.from(path), result}))
 			: undefined,
-		flushJournal: () => callMainThread(result => post({kind: 'flush-journal', result}), RECORD_WAIT_MS),
+		protect: protection =>
+			callMainThread(result => post({kind: 'protect', protection, result}), RECORD_WAIT_MS),
 		connections: user.state.connections,
 		replay: user.state.echo,
 		findInode: user.findsInodes ? findInode : undefined,

@@ -35,6 +35,7 @@ import {findLatestVersions} from './scrub/latest-versions.ts';
 import {makeRepairSchedule, type RepairSettings} from './split-brain/repair-schedule.ts';
 import {FormerNameRemover} from './after-heal/former-names.ts';
 import {ResurrectedFileCleaner} from './after-heal/resurrected-files.ts';
+import {RemovedNameHealer, type RemovedNameHealerOptions} from './removed-names.ts';
 import {Scrubber, type ScrubberOptions} from './scrub/scrubber.ts';
 
 /** Dependencies of `assembleRepair`. */
@@ -57,7 +58,8 @@ export interface RepairDependencies extends ControlPlane {
 		PurgerOptions['client'] &
 		RecoveryOptions['client'] &
 		Pick<RollbackDetectorOptions, 'fetchReport'> & {
-			readonly sendOnce: PeerSender<'/v1/peer/withdrawal', WithdrawalRequest, WithdrawalReply>['send'];
+			readonly sendOnce: PeerSender<'/v1/peer/withdrawal', WithdrawalRequest, WithdrawalReply>['send'] &
+				RemovedNameHealerOptions['client']['send'];
 		};
 }
 
@@ -152,6 +154,11 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 	return {
 		withdrawal,
 		formerNames,
+		removedNames: new RemovedNameHealer({
+			node,
+			listReports: () => discovery.reports(),
+			client: {send: async (...request) => client.sendOnce(...request)},
+		}),
 		repairs,
 		rollbackDetector,
 		scrubber,

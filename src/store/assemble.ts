@@ -57,6 +57,7 @@ export interface StoreOptions
 		pollAll(): Promise<unknown>;
 	};
 	readonly downloadSeed: SeedDownload;
+	readonly healRemoved: TransactionsOptions['healRemoved'];
 	readonly sendQuiesce: QuiescerOptions['send'];
 }
 
@@ -129,6 +130,7 @@ export class Store {
 		this.transactions = new Transactions({
 			node,
 			listPeers,
+			healRemoved: options.healRemoved,
 			history: this.history,
 			journal: this.journal,
 			quiescer: this.quiescer,

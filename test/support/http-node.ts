@@ -255,6 +255,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		},
 		bricks: {inspect: refuse},
 		replica: {handle: refuse},
+		removedNames: {handle: refuse},
 		seeds: {mirror: refuse, brick: refuse},
 		recovery: {
 			sendTree: refuse,

@@ -219,6 +219,7 @@ export class SimulatedStore {
 		this.transactions = new Transactions({
 			node,
 			listPeers,
+			healRemoved: async () => Promise.resolve(),
 			history,
 			journal,
 			quiescer: this.quiescer,

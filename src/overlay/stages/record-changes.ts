@@ -13,13 +13,21 @@ import {type NameReport} from '../../store/mirror/dirty-queue.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {RENAME} from '../../system/posix/names.ts';
-import {toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type ThreadContext} from '../context.ts';
 import {type ChangeTarget, type JournalRecorder, toInode} from '../recorder.ts';
 import {type DirtyHandles} from '../tables/dirty-handles.ts';
 import {type InodeLocation} from '../tables/inode-table.ts';
 import {ChangeDescriber} from './change-describer.ts';
+
+/** What must happen before a request returns, so that a heal does not undo its change. */
+export interface Protection {
+	/** Whether to write all records so far to the servers, as `Journal.flushForRequest`. */
+	readonly flushesJournal: boolean;
+	/** The path that the request has removed, for `RemovedNameHealer.heal`. */
+	readonly removed?: BytePath | undefined;
+}
 
 /** Dependencies of `withRecording`. */
 export interface RecordingParts {
@@ -29,8 +37,8 @@ export interface RecordingParts {
 	readonly dirty: DirtyHandles;
 	/** Like `ctx.inoOf`, but also maps the root. */
 	readonly inoOf: (nodeid: number) => bigint;
-	/** Blocks until all records so far are on the servers, or for RECORD_WAIT_MS. */
-	readonly flushJournal?: () => void;
+	/** Blocks until the main thread has done this, or for RECORD_WAIT_MS. */
+	readonly protect?: (protection: Protection) => void;
 	/** `send` calls `History.record`. The content of a file above the limit is not read. Undefined disables the history. */
 	readonly history: {readonly fileLimitBytes: number; send(recorded: RecordedChanges): void} | undefined;
 }
@@ -63,7 +71,7 @@ export const withRecording = (ops: FilesystemOps, parts: RecordingParts): Filesy
 const creations = (
 	ops: FilesystemOps,
 	changes: ChangeReporter,
-	{ctx, flushJournal}: RecordingParts,
+	{ctx, protect}: RecordingParts,
 ): Partial<FilesystemOps> => {
 	const {describer} = changes;
 	const make =
@@ -111,7 +119,7 @@ const creations = (
 				describer.describeName(at, null, describer.identify(nodeid)),
 			]);
 			// Only the record distinguishes the link from a resurrected name (GLUSTER.md G20).
-			if (!isErrno(result)) flushJournal?.();
+			if (!isErrno(result)) protect?.({flushesJournal: true});
 			return result;
 		},
 	};
@@ -120,7 +128,7 @@ const creations = (
 const removals = (
 	ops: FilesystemOps,
 	changes: ChangeReporter,
-	{ctx, gate, flushJournal}: RecordingParts,
+	{ctx, gate, protect}: RecordingParts,
 ): Partial<FilesystemOps> => {
 	const {describer} = changes;
 	/** Runs an operation that may remove one of a file's links. `file` is that file if it has other links. */
@@ -136,7 +144,9 @@ const removals = (
 	 */
 	const reportRemoval: ChangeReporter['report'] = (caller, operation, target, result, describe) => {
 		changes.report(caller, operation, target, result, describe);
-		if (!isErrno(result) && !gate.isHealed && !isScriptLockRecord({to: null, ...target})) flushJournal?.();
+		if (isErrno(result) || gate.isHealed) return result;
+		const removed = target.path === null ? undefined : toBytePath(target.path);
+		protect?.({flushesJournal: !isScriptLockRecord({to: null, ...target}), removed});
 		return result;
 	};
 	const remove = (operation: 'unlink' | 'rmdir') => (caller: Caller, parent: number, name: Buffer) => {

@@ -8,7 +8,7 @@ import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {decodeStatx} from '../../system/posix/statx.ts';
-import {isWithin, getParentPath, type BytePath} from '../../system/util/byte-path.ts';
+import {isWithin, getParentPath, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {type Task} from '../../system/util/tasks.ts';
 import {type Clock, withTimeout, pollUntil} from '../../system/util/wait.ts';
 import {fullPath} from '../backup/scan.ts';
@@ -69,6 +69,8 @@ export interface TransactionsOptions extends BarriersOptions {
 	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable; readonly quota: TreeQuota};
 	readonly mirrorDirectory: string;
 	readonly isServer: () => boolean;
+	/** See `RemovedNameHealer.heal`. */
+	readonly healRemoved: (paths: readonly BytePath[]) => Promise<void>;
 	/** Lists the other nodes that may be up. */
 	readonly listPeers: () => readonly string[];
 }
@@ -346,7 +348,7 @@ export class Transactions {
 		recorded: RecordedChanges,
 		needsScan: boolean,
 	): Promise<void> {
-		const {history, journal, overlay, leases, quiescer, listPeers} = this.#options;
+		const {history, journal, overlay, leases, quiescer, listPeers, healRemoved} = this.#options;
 		const [ring, {dropped}] = [overlay().records, journal.figures];
 		let counter = 0;
 		for (const [i, record] of records.entries()) {
@@ -363,9 +365,11 @@ export class Transactions {
 			[flushJournal, flushHistory].map(async flush => pollUntil(flush, {...FLUSH, clock: this.#clock})),
 		);
 		if (needsScan || journal.figures.dropped !== dropped || isWritten !== true) await leases()?.invalidate();
+		const removed = records.filter(({operation}) => operation === 'unlink' || operation === 'rmdir');
+		const healing = healRemoved(removed.flatMap(({path}) => (path === null ? [] : toBytePath(path))));
 		// A node that shows one new file and then loses quorum must know which other files its mirror lacks.
 		await withTimeout(
-			Promise.all(listPeers().map(async peer => quiescer.ask(peer, {kind: 'follow'}))),
+			Promise.all([healing, ...listPeers().map(async peer => quiescer.ask(peer, {kind: 'follow'}))]),
 			GRACE_MS,
 			() => undefined,
 			this.#clock,

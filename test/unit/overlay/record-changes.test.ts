@@ -4,7 +4,11 @@ import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {type NameReport} from '../../../src/store/mirror/dirty-queue.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
-import {type RecordingParts, withRecording} from '../../../src/overlay/stages/record-changes.ts';
+import {
+	type Protection,
+	type RecordingParts,
+	withRecording,
+} from '../../../src/overlay/stages/record-changes.ts';
 import {createDirtyHandleBuffer, DirtyHandles} from '../../../src/overlay/tables/dirty-handles.ts';
 import {type RecordedChanges} from '../../../src/store/history/events.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
@@ -35,7 +39,10 @@ const setUp = (errno?: Errno) => {
 			countWrite: recordEvent('wrote'),
 			recordWrites: () => COUNTER,
 		},
-		flushJournal: recordEvent('journal flushed'),
+		protect({flushesJournal, removed}: Protection) {
+			if (flushesJournal) events.push('journal flushed');
+			if (removed !== undefined) events.push(`healed ${removed}`);
+		},
 		inoOf: BigInt,
 		ctx: {
 			dirtyQueue,
@@ -57,10 +64,14 @@ test('reports changes to the journal and the mirror, and failures as possible ch
 	const changes: ReadonlyArray<readonly [(ops: FilesystemOps) => unknown, readonly string[], string]> = [
 		[ops => ops.mkdir(CALLER, 1, NAME, 0o755), ['mirror new present', 'mkdir 0'], 'mkdir -5'],
 		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644), ['mirror new present', 'create 0'], 'create -5'],
-		[ops => ops.unlink(CALLER, 1, NAME), ['mirror new absent', 'unlink 0', 'journal flushed'], 'unlink -5'],
+		[
+			ops => ops.unlink(CALLER, 1, NAME),
+			['mirror new absent', 'unlink 0', 'journal flushed', 'healed new'],
+			'unlink -5',
+		],
 		[
 			ops => ops.rename(CALLER, 1, NAME, 1, other, 0),
-			['mirror other present', 'mirror new absent', 'rename 0', 'journal flushed'],
+			['mirror other present', 'mirror new absent', 'rename 0', 'journal flushed', 'healed new'],
 			'rename -5',
 		],
 		[

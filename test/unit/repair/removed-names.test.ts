@@ -1,0 +1,56 @@
+/** Which server is asked to heal removed names, and when none is. */
+import test from 'ava';
+import {type Reason} from '../../../src/membership/reason.ts';
+import {reasonFor} from '../../../src/membership/reasons.ts';
+import {type StatusReport} from '../../../src/membership/report.ts';
+import {
+	RemovedNameHealer,
+	type RemovedNameHealerOptions,
+	removedNamesSchema,
+} from '../../../src/repair/removed-names.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
+import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
+import {makeNodeReport, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
+
+const SET = setOf(1, [1, 2, 3]);
+const SERVER_DOWN = reasonFor.serverDown(serverOf(3));
+const reportOf = (n: number, ...reasons: Reason[]): StatusReport => makeNodeReport(n, SET, {reasons});
+
+/** Returns the requests of node 4, each as its receiver, its directory and the number of names. */
+const listRequests = async (up: number[], reports: StatusReport[], paths: string[], error?: Error) => {
+	const requests: unknown[] = [];
+	// Cast: only the handler needs a mount.
+	const node = {self: uuidOf(4), current: {set: SET}, connectedServers: uuids(...up)};
+	await new RemovedNameHealer({
+		node: node as RemovedNameHealerOptions['node'],
+		listReports: () => reports,
+		client: {
+			async send(peer, _path, request) {
+				const {directory, names} = removedNamesSchema.parse(request);
+				requests.push([peer, directory, names.length]);
+				return error === undefined ? {} : Promise.reject(error);
+			},
+		},
+	}).heal(paths.map(assumeBytePath));
+	return requests;
+};
+
+test('asks a connected server that reaches all bricks, in batches for each directory', async t => {
+	const paths = ['top', ...Array.from({length: 21}, (_, i) => `d/${i}`)];
+	const reports = [reportOf(3), reportOf(1, SERVER_DOWN), reportOf(2, reasonFor.healsPending(1))];
+	t.deepEqual(await listRequests([1, 2], reports, paths), [
+		[uuidOf(2), '', 1],
+		[uuidOf(2), 'd', 20],
+		[uuidOf(2), 'd', 1],
+	]);
+});
+
+test('sends nothing if this node reaches all bricks, or no server does', async t => {
+	t.deepEqual(await listRequests([1, 2, 3], [reportOf(1)], ['f']), []);
+	t.deepEqual(await listRequests([1, 2], [reportOf(1, SERVER_DOWN), reportOf(2, SERVER_DOWN)], ['f']), []);
+});
+
+test('stops without an error if the server fails', async t => {
+	const error = new HekafsError('HEKAFS_PEER_UNREACHABLE', 'h1 is unreachable');
+	t.deepEqual(await listRequests([1, 2], [reportOf(1)], ['a/f', 'b/f'], error), [[uuidOf(1), 'a', 1]]);
+});
