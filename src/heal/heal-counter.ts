@@ -49,6 +49,12 @@ export const NO_HEALS: HealSummary = {pending: 0, splitBrain: 0, unreachable: 0}
 export const isClean = ({pending, splitBrain, unreachable}: HealSummary): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
+/** Quotes only the messages of src/heal/readiness.ts, since others may contain paths, and omits the peers that relayed them. */
+const describeObstacle = (error: unknown): string =>
+	error instanceof HekafsError && error.code === 'HEKAFS_BUSY'
+		? error.message.split(': ').at(-1)!
+		: `the last count failed with ${getSystemCode(error) ?? 'an internal error'}`;
+
 /** Starts a task that emits `ControllerState.healMayHaveEnded` when the local brick's index of pending heals becomes empty. */
 export const watchHealIndex = (node: ControllerState): void => {
 	const {bricks, gate} = node.ports;
@@ -105,6 +111,7 @@ export class HealCounter {
 	 */
 	invalidate(): void {
 		this.#invalidations++;
+		this.#obstacle = undefined;
 		this.#isOutdated = true;
 		this.#last = undefined;
 		this.#zeros = 0;
@@ -201,7 +208,7 @@ export class HealCounter {
 			return invalidations === this.#invalidations && this.#record(heals, now(), now() - startMs);
 		} catch (error) {
 			this.#logUnexpected(error);
-			this.#obstacle = error instanceof HekafsError ? error.message : (getSystemCode(error) ?? 'see the log');
+			this.#obstacle = describeObstacle(error);
 			// An unknown count must remove the `healthy` sentinel too.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;
 			const known = this.#result !== undefined;

@@ -256,10 +256,10 @@ test('does not count early while a server is down, a node is not ready, or the r
 
 test('names the cause of a failed count until one succeeds, but no path', async t => {
 	const counter = new HealCounter();
-	await countAt(counter, 0, new HekafsError('HEKAFS_BUSY', 'h3 is not ready'));
+	await countAt(counter, 0, new HekafsError('HEKAFS_BUSY', 'h1:8080: h3 is not ready'));
 	t.is(counter.obstacle, 'h3 is not ready');
 	await countAt(counter, 2000, systemError('EIO', 'readdir of /secret'));
-	t.is(counter.obstacle, 'EIO');
+	t.is(counter.obstacle, 'the last count failed with EIO');
 	await countAt(counter, 4000, clean);
 	t.is(counter.obstacle, undefined);
 });
