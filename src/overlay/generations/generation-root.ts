@@ -96,6 +96,9 @@ export class GenerationRoot {
 					`lost a lock on ${message.path}: the holder's next call on the file fails with EBADFD`,
 				);
 		});
+		this.#worker.on('error', error => {
+			options.onProblem(`the root thread died; run \`hfs_config remount\`: ${error.stack ?? error.message}`);
+		});
 	}
 
 	/**
