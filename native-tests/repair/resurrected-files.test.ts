@@ -17,9 +17,9 @@ const serverAndClient = sharedCluster(2, 1);
 const NEEDS = [...LAB, 'gluster'] as const;
 
 /** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (GLUSTER.md G12). */
-const markDirty = async (host: Host, directory: string): Promise<unknown> =>
+const markDirty = async (host: Host, directory: string, count = 1): Promise<unknown> =>
 	host.shell(
-		`setfattr -n trusted.afr.dirty -v 0x000000000000000000000001 /var/lib/hekafs/bricks/*/${directory}`,
+		`setfattr -n trusted.afr.dirty -v 0x00000000000000000000000${count} /var/lib/hekafs/bricks/*/${directory}`,
 	);
 
 /** Adds a name to a file directly on the bricks, as a merge with a brick that missed a rename does. */
@@ -77,18 +77,53 @@ nativeTest(NEEDS, 'link counts are right once a writer that missed a server is h
 nativeTest(NEEDS, 'a removal has reached the brick from which its writer is cut when it returns', async t => {
 	const cluster = await fourNodes(t);
 	const [server, writer] = [cluster.host(3), cluster.host(4)];
-	await writer.shell(
-		`mkdir ${ROOT}/cut && cd ${ROOT}/cut && touch kept file1 file2 file3 && mkdir directory`,
-	);
+	await writer.shell(`mkdir ${ROOT}/cut && cd ${ROOT}/cut && touch removed merged && mkdir renamed merged.d`);
 	await writer.cut(server);
 	await waitForSentinel(writer, 'degraded', true);
-	// A lookup could copy these names back as soon as the writer makes its next change (GLUSTER.md G53).
-	const script = `cd ${ROOT}/cut; brick=$(echo ${server.directory}/var/lib/hekafs/bricks/*/cut)
-		left() { [ ! -e "$brick/$1" ] || echo "$1"; }
-		rm file1; left file1; mv file2 new; left file2; mv file3 new; left file3; rmdir directory; left directory; left kept`;
-	t.is(await writer.shell(script), 'kept\n');
+	// In one shell, so that no background heal has time to run between the change and the listing.
+	const listBrickAfter = async (change: string): Promise<string> =>
+		writer.shell(
+			`cd ${ROOT}/cut && ${change} && cd ${server.directory}/var/lib/hekafs/bricks/*/cut && echo *`,
+		);
+	// A lookup could copy a name back as soon as the writer makes its next change (GLUSTER.md G53).
+	t.is(await listBrickAfter('rm removed'), 'merged merged.d renamed\n');
+	t.is(await listBrickAfter('mv renamed ../renamed'), 'merged merged.d\n');
+	// So could the server's own lookup, during a change by a second node that lacks a brick.
+	const reachable = [cluster.host(1), cluster.host(2)];
+	for (const host of reachable) await markDirty(host, 'cut');
+	t.is(await listBrickAfter('rm -d merged merged.d'), '*\n');
+	for (const host of reachable) await markDirty(host, 'cut', 0);
 	await cluster.lab.healNet();
 });
+
+nativeTest(
+	NEEDS,
+	'the names that a heal has skipped are on all bricks once their writer is healthy',
+	async t => {
+		const cluster = await fourNodes(t);
+		const servers = cluster.lab.hosts.slice(0, 3);
+		const [server, writer] = [cluster.host(3), cluster.host(4)];
+		await writer.shell(
+			`mkdir -p ${ROOT}/skipped/old && cd ${ROOT}/skipped && touch file && ln file old/inner`,
+		);
+		await writer.cut(server);
+		await waitForSentinel(writer, 'degraded', true);
+		await writer.shell(`cd ${ROOT}/skipped && mv old moved && ln file link`);
+		await cluster.waitForIdenticalBricks(servers);
+		for (const host of servers)
+			await readUntilMirrorServes(host, async () => host.shell(`ls -lR ${ROOT}/skipped`));
+		// The state after a heal whose index had lost both new names (GLUSTER.md G54).
+		await inBrick(
+			server,
+			`handle=$(find .glusterfs -lname '*/moved'); parent=$(find .glusterfs -lname '*/.glusterfs-anonymous-inode-*')
+		mv skipped/moved "$(echo .glusterfs-anonymous-inode-*)/\${handle##*/}" && rm skipped/link &&
+		ln -sfn "../../\${parent#*/}/\${handle##*/}" "$handle"`,
+		);
+		await cluster.lab.healNet();
+		await waitForSentinel(writer, 'healthy', true);
+		t.is(await inBrick(server, 'cd skipped && echo * moved/*'), 'file link moved moved/inner\n');
+	},
+);
 
 nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
 	const cluster = await fourNodes(t);

@@ -1,4 +1,4 @@
-/** The self-heal daemon never completes heals of files whose parent directory blames no brick (GLUSTER.md G15). */
+/** The self-heal daemon never completes a heal if a directory has lost its blame or its changed names (GLUSTER.md G15, G54). */
 import {fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -51,3 +51,18 @@ nativeTest(
 		);
 	},
 );
+
+nativeTest([...LAB, 'gluster'], 'heals a directory that has lost its index of changed names', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h1.shell(`cd ${IN_MOUNT} && mkdir unindexed && touch unindexed/old`);
+	await h3.partition();
+	await waitForSentinel(h1, 'degraded', true);
+	await h1.shell(`cd ${IN_MOUNT}/unindexed && mv old new`);
+	// As the brick does after a concurrent chmod.
+	for (const host of [h1, h2])
+		await host.shell(`rm -r "$(dirname ${IN_BRICK}/../.glusterfs/indices/entry-changes/*/old)"`);
+	await h3.healNet();
+	await cluster.waitUntilHealed();
+	t.is(await h3.shell(`ls ${IN_BRICK}/unindexed`), 'new\n');
+});

@@ -113,6 +113,7 @@ export class Components {
 			clusterView: () => this.#machine.extendView(discovery.clusterView()),
 			writeQuorum: settings.writeQuorum,
 			onDecision: decision => this.#onDecision(decision),
+			completeHeal: async () => this.repair.newNames.lookUp(),
 			afterHeal: async set => this.repair.removeResurrected(set),
 			requireIdentical: async requester => this.repair.scrubber.requireIdentical(requester),
 			resolveOwnAddress: async findings => settings.address ?? chooseOwnAddress(self, findings),
@@ -126,7 +127,7 @@ export class Components {
 			downloadSeed: createSeedDownload(node, () => discovery.reports(), client, log),
 			sendQuiesce: async (peer, request, timeoutMs) =>
 				client.sendOnce(peer, '/v1/peer/quiesce', request, timeoutMs),
-			healRemoved: async paths => this.repair.removedNames.heal(paths),
+			healRemoved: async names => this.repair.removedNames.heal(names),
 			onRecords: (...event) => this.#onRecords(...event),
 			onMissing: sinceMs => this.inotifyReplay.reportGap(sinceMs),
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),
@@ -155,7 +156,7 @@ export class Components {
 		const protect: OverlayOptions['protect'] = async ({flushesJournal, removed}) =>
 			Promise.all([
 				flushesJournal ? store.journal.flushForRequest() : undefined,
-				repair.removedNames.heal(removed === undefined ? [] : [removed]),
+				repair.removedNames.heal(removed),
 			]);
 		this.#overlay = await mountOverlay({
 			tasks: node.tasks,
@@ -235,6 +236,7 @@ export class Components {
 		if (areNew) this.inotifyReplay.addRemoteRecords(byOverlay.get(false) ?? []);
 		this.cluster.plugins.onRecords(records);
 		this.repair.trackRecords(records);
+		if (areNew || from === this.node.self) this.repair.newNames.trackRecords(from, records);
 		this.cluster.reporter.publish();
 	}
 

@@ -6,10 +6,11 @@ import {orNull} from '../system/backing/files.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
 import {Errno, errnoName, hasErrorCode, isErrno, systemError} from '../system/posix/errno.ts';
 import {cstring} from '../system/posix/libc.ts';
-import {lgetxattr, llistxattr, lremovexattr, readXattrBytes} from '../system/posix/pooled.ts';
+import {lgetxattr, llistxattr, lremovexattr, lsetxattr, readXattrBytes} from '../system/posix/pooled.ts';
 import {
 	CHANGELOG_BYTES,
 	CHANGELOG_OFFSETS,
+	INDICES_DIRECTORY,
 	type InspectedDirectories,
 	readIndex,
 	walkDirectories,
@@ -131,6 +132,36 @@ export const unblockSymlinks = async (
 	for (const [gfid, {path, counter}] of links)
 		if (missing.has(gfid) && (await readCounter(path))?.equals(counter) === true)
 			await removeXattr(Buffer.from(path), blameXattr(clientName));
+};
+
+/**
+ * Requests a full entry heal of each blamed directory that has lost its index of changed names, without which a granular
+ * heal always fails (GLUSTER.md G54). AFR takes a directory's data counter as that request (`afr_need_full_heal`).
+ * @param directory The brick directory.
+ * @param clientNames Client translator names: `cfs-<uuid>`.
+ * @returns The number of counters changed.
+ * @throws The system error.
+ */
+export const requestFullEntryHeals = async (
+	directory: string,
+	clientNames: readonly string[],
+): Promise<number> => {
+	const {data, entries} = CHANGELOG_OFFSETS;
+	let changed = 0;
+	for await (const {gfid, path, isDirectory} of readIndex(directory, 'xattrop', {mayBeNew: true})) {
+		const index = join(directory, INDICES_DIRECTORY, 'entry-changes', gfid);
+		if (!isDirectory || (await orNull(lstat(index))) !== null) continue;
+		for (const [name, counter] of await readBlame(path, clientNames)) {
+			if (counter.readInt32BE(entries) === 0 || counter.readInt32BE(data) !== 0) continue;
+			counter.writeInt32BE(1, data);
+			// A granular heal that is running lowers only this counter, and another heal must follow it.
+			counter.writeInt32BE(Math.abs(counter.readInt32BE(entries)) + 1, entries);
+			const result = await lsetxattr(cstring(path), cstring(blameXattr(name)), counter, counter.length, 0);
+			if (result < 0 && result !== Errno.ENOENT) throw systemError(errnoName(result), `setxattr of ${path}`);
+			changed++;
+		}
+	}
+	return changed;
 };
 
 /** Lists the names of a file's attributes that start with a prefix. */

@@ -17,6 +17,8 @@ export interface ControlPlaneOptions
 		Pick<CoordinatorOptions, 'discover' | 'resolveOwnAddress' | 'requireIdentical' | 'inspect'> {
 	readonly node: ControllerState;
 	readonly members: () => readonly Member[];
+	/** Called when no heals are pending. A server is not ready while it hides a directory whose new name the heal has skipped. */
+	readonly completeHeal: () => Promise<void>;
 	/** Called once all nodes are ready after a heal. */
 	readonly afterHeal: UnblamedRepair;
 }
@@ -30,11 +32,12 @@ export interface ControlPlane {
 
 /** Creates the parts. Nothing runs until `loop.start` is called. */
 export const assembleControlPlane = (options: ControlPlaneOptions): ControlPlane => {
-	const {node, members, afterHeal} = options;
+	const {node, members, completeHeal, afterHeal} = options;
 	const allReady = new ClusterReadiness(node, members);
 	const loop: Controller = new Controller({
 		...options,
 		repair: async set => {
+			await completeHeal();
 			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
 			return afterHeal(set);
 		},

@@ -35,7 +35,6 @@ export interface GenerationMount {
 			| 'lease'
 			| 'plugins'
 			| 'quarantine'
-			| 'removed-names'
 			| 'repair'
 			| 'barrier'
 			| 'transaction',

@@ -32,7 +32,7 @@ export type WorkerMessage =
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
 	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
-	/** A request waits for its journal record, until `sendResult`. */
+	/** A request has made a change that a heal could undo. The worker waits for `sendResult`. */
 	| {readonly kind: 'protect'; readonly protection: Protection; readonly result: SharedArrayBuffer}
 	/** A client refers to a file that has lost its name. The worker waits for `sendValue`. */
 	| {readonly kind: 'find-inode'; readonly ino: bigint; readonly reply: ValueReply}

@@ -34,8 +34,9 @@ import {FullDiskGuard} from './brick-health/full-disk.ts';
 import {findLatestVersions} from './scrub/latest-versions.ts';
 import {makeRepairSchedule, type RepairSettings} from './split-brain/repair-schedule.ts';
 import {FormerNameRemover} from './after-heal/former-names.ts';
+import {NewNameChecker} from './after-heal/new-names.ts';
 import {ResurrectedFileCleaner} from './after-heal/resurrected-files.ts';
-import {RemovedNameHealer, type RemovedNameHealerOptions} from './removed-names.ts';
+import {RemovedNameHealer, type RemovedNameHealerOptions} from './removed-names/healer.ts';
 import {Scrubber, type ScrubberOptions} from './scrub/scrubber.ts';
 
 /** Dependencies of `assembleRepair`. */
@@ -154,8 +155,11 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 	return {
 		withdrawal,
 		formerNames,
+		newNames: new NewNameChecker(node, journal),
 		removedNames: new RemovedNameHealer({
 			node,
+			journal,
+			onRepaired,
 			listReports: () => discovery.reports(),
 			client: {send: async (...request) => client.sendOnce(...request)},
 		}),

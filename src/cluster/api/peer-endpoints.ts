@@ -25,7 +25,7 @@ import {withdrawalReplySchema, withdrawalRequestSchema} from '../../membership/w
 import {scrubRequestSchema} from '../../repair/scrub/protocol.ts';
 import {peerRequestSchema, treeRequestSchema} from '../../repair/quorum-loss/protocol.ts';
 import {nodeCopiesSchema} from '../../repair/purge/node-copies.ts';
-import {removedNamesSchema} from '../../repair/removed-names.ts';
+import {removedNamesSchema} from '../../repair/removed-names/protocol.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
 import {type PathsOfKind, type PeerEndpoint, type ReplyOf, type RequestOf} from './endpoint.ts';
 import {locksRequestSchema, nodeLocksSchema} from './lock-holders.ts';
@@ -121,7 +121,7 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/locks': {handler: 'peers.locks', request: setRequestSchema},
 	/** What this server knows about the heals among the connected bricks. */
 	'/v1/peer/replica': {handler: 'replica.handle', request: replicaRequestSchema, reply: replicaStatusSchema},
-	/** Looks up names that the sender has removed without one brick, which heals them. */
+	/** Heals the names that the sender has removed without one brick. */
 	'/v1/peer/removed': {handler: 'removedNames.handle', request: removedNamesSchema},
 	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
 	'/v1/peer/reach': {handler: 'reach.handle', request: reachRequestSchema, reply: reachResponseSchema},

@@ -8,12 +8,12 @@ import {type GateReader} from '../../membership/gate.ts';
 import {type HistoryChange, type RecordedChanges} from '../../store/history/events.ts';
 import {type Operation} from '../../store/journal/format.ts';
 import {isScriptLockRecord} from '../../store/journal/log.ts';
-import {mayHaveTakenEffect} from '../../store/journal/rename-tracking.ts';
+import {mayHaveTakenEffect, type RemovedName} from '../../store/journal/rename-tracking.ts';
 import {type NameReport} from '../../store/mirror/dirty-queue.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {RENAME} from '../../system/posix/names.ts';
-import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {toBytePath} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type ThreadContext} from '../context.ts';
 import {type ChangeTarget, type JournalRecorder, toInode} from '../recorder.ts';
@@ -25,8 +25,8 @@ import {ChangeDescriber} from './change-describer.ts';
 export interface Protection {
 	/** Whether to write all records so far to the servers, as `Journal.flushForRequest`. */
 	readonly flushesJournal: boolean;
-	/** The path that the request has removed, for `RemovedNameHealer.heal`. */
-	readonly removed?: BytePath | undefined;
+	/** See `RemovedNameHealer.heal`. */
+	readonly removed: readonly RemovedName[];
 }
 
 /** Dependencies of `withRecording`. */
@@ -119,7 +119,7 @@ const creations = (
 				describer.describeName(at, null, describer.identify(nodeid)),
 			]);
 			// Only the record distinguishes the link from a resurrected name (GLUSTER.md G20).
-			if (!isErrno(result)) protect?.({flushesJournal: true});
+			if (!isErrno(result)) protect?.({flushesJournal: true, removed: []});
 			return result;
 		},
 	};
@@ -145,7 +145,8 @@ const removals = (
 	const reportRemoval: ChangeReporter['report'] = (caller, operation, target, result, describe) => {
 		changes.report(caller, operation, target, result, describe);
 		if (isErrno(result) || gate.isHealed) return result;
-		const removed = target.path === null ? undefined : toBytePath(target.path);
+		const ino = operation === 'unlink' || operation === 'rmdir' ? ctx.removed?.ino : undefined;
+		const removed = target.path === null ? [] : [{path: toBytePath(target.path), ino}];
 		protect?.({flushesJournal: !isScriptLockRecord({to: null, ...target}), removed});
 		return result;
 	};

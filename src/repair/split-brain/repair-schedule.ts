@@ -5,7 +5,9 @@ import path from 'node:path';
 import pLimit from 'p-limit';
 import {HekafsError} from '../../system/errors.ts';
 import {BrickLog} from '../../gluster/brick-log.ts';
+import {requestFullEntryHeals} from '../../gluster/blame.ts';
 import {repairPartialCreates, RUNNING_MIN_AGE_MS} from '../../gluster/dirty-flags.ts';
+import {clientName} from '../../gluster/volfile.ts';
 import {brickLogPath, type GlusterPorts} from '../../heal/gluster-ports.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
@@ -297,29 +299,36 @@ export class RepairSchedule {
 
 	/** Returns undefined if another node holds the lock. */
 	async #run(set: ServerSet, preferred: NodeUuid | undefined): Promise<readonly ConflictPlan[] | undefined> {
-		const partialCreates = await this.#repairPartialCreates();
+		const onBrick = await this.#repairLocalBrick(set);
 		const result = await this.#withLock(async () => this.#repair.run(set, preferred));
 		const {findings, links} = result ?? NO_REPAIRS;
-		const found = findings.length + links + partialCreates;
+		const found = findings.length + links + onBrick;
 		this.#stalled.recordCheck(found > 0);
 		const repaired = findings.some(({resolution}) => resolution !== undefined);
 		this.#pausedUntilMs =
 			this.#options.node.ports.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
 		if (found > 0) this.#options.loop.countSoon();
-		if (repaired || links + partialCreates > 0) await this.#options.onRepaired();
+		if (repaired || links + onBrick > 0) await this.#options.onRepaired();
 		return result?.findings;
 	}
 
-	/** Repairs partially created files on the local brick; every server does this for its own brick. */
-	async #repairPartialCreates(): Promise<number> {
+	/** Repairs what blocks a heal on the local brick; every server does this for its own. Returns the number of repairs. */
+	async #repairLocalBrick(set: ServerSet): Promise<number> {
 		const {node} = this.#options;
 		const directory = node.state?.brick?.directory;
-		const repaired = directory === undefined ? 0 : await repairPartialCreates(directory, RUNNING_MIN_AGE_MS);
+		if (directory === undefined) return 0;
+		const repaired = await repairPartialCreates(directory, RUNNING_MIN_AGE_MS);
 		if (repaired > 0)
 			node.ports.log(
 				`heal: repaired ${repaired} partially created ${repaired === 1 ? 'file' : 'files'} on this node's brick`,
 			);
-		return repaired;
+		const requested = await requestFullEntryHeals(
+			directory,
+			set.servers.map(({uuid}) => clientName(uuid)),
+		);
+		if (requested > 0)
+			node.ports.log('heal: comparing all names of directories whose list of changes is lost');
+		return repaired + requested;
 	}
 }
 

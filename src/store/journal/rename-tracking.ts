@@ -100,6 +100,13 @@ export class FormerNames {
 	}
 }
 
+/** A name that a request has removed or renamed. */
+export interface RemovedName {
+	readonly path: BytePath;
+	/** As in `Removal`, if this was the file's last name. */
+	readonly ino?: string | undefined;
+}
+
 /** Maximum number of removals tracked; the oldest are evicted. */
 const REMOVALS_MAX = 8192;
 

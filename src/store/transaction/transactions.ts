@@ -16,6 +16,7 @@ import {type RecordedChanges, describeContent} from '../history/events.ts';
 import {History} from '../history/history.ts';
 import {readFreeBytes} from '../history/space.ts';
 import {encodeRecord, type JournalRecord, type FileState, type TransactionNote} from '../journal/format.ts';
+import {type RemovedName} from '../journal/rename-tracking.ts';
 import {Journal} from '../journal/journal.ts';
 import {isRetryable, type JournalOverlay} from '../journal/ports.ts';
 import {compileCoverage} from '../lease/coverage.ts';
@@ -70,7 +71,7 @@ export interface TransactionsOptions extends BarriersOptions {
 	readonly mirrorDirectory: string;
 	readonly isServer: () => boolean;
 	/** See `RemovedNameHealer.heal`. */
-	readonly healRemoved: (paths: readonly BytePath[]) => Promise<void>;
+	readonly healRemoved: (names: readonly RemovedName[]) => Promise<void>;
 	/** Lists the other nodes that may be up. */
 	readonly listPeers: () => readonly string[];
 }
@@ -366,7 +367,7 @@ export class Transactions {
 		);
 		if (needsScan || journal.figures.dropped !== dropped || isWritten !== true) await leases()?.invalidate();
 		const removed = records.filter(({operation}) => operation === 'unlink' || operation === 'rmdir');
-		const healing = healRemoved(removed.flatMap(({path}) => (path === null ? [] : toBytePath(path))));
+		const healing = healRemoved(removed.flatMap(({path}) => (path === null ? [] : {path: toBytePath(path)})));
 		// A node that shows one new file and then loses quorum must know which other files its mirror lacks.
 		await withTimeout(
 			Promise.all([healing, ...listPeers().map(async peer => quiescer.ask(peer, {kind: 'follow'}))]),

@@ -41,7 +41,7 @@ const setUp = (errno?: Errno) => {
 		},
 		protect({flushesJournal, removed}: Protection) {
 			if (flushesJournal) events.push('journal flushed');
-			if (removed !== undefined) events.push(`healed ${removed}`);
+			for (const {path, ino} of removed) events.push(`healed ${path} ${ino}`);
 		},
 		inoOf: BigInt,
 		ctx: {
@@ -66,12 +66,12 @@ test('reports changes to the journal and the mirror, and failures as possible ch
 		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644), ['mirror new present', 'create 0'], 'create -5'],
 		[
 			ops => ops.unlink(CALLER, 1, NAME),
-			['mirror new absent', 'unlink 0', 'journal flushed', 'healed new'],
+			['mirror new absent', 'unlink 0', 'journal flushed', 'healed new removed'],
 			'unlink -5',
 		],
 		[
 			ops => ops.rename(CALLER, 1, NAME, 1, other, 0),
-			['mirror other present', 'mirror new absent', 'rename 0', 'journal flushed', 'healed new'],
+			['mirror other present', 'mirror new absent', 'rename 0', 'journal flushed', 'healed new undefined'],
 			'rename -5',
 		],
 		[

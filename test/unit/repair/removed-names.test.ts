@@ -3,11 +3,8 @@ import test from 'ava';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
-import {
-	RemovedNameHealer,
-	type RemovedNameHealerOptions,
-	removedNamesSchema,
-} from '../../../src/repair/removed-names.ts';
+import {RemovedNameHealer, type RemovedNameHealerOptions} from '../../../src/repair/removed-names/healer.ts';
+import {removedNamesSchema} from '../../../src/repair/removed-names/protocol.ts';
 import {HekafsError} from '../../../src/system/errors.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {makeNodeReport, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
@@ -23,6 +20,8 @@ const listRequests = async (up: number[], reports: StatusReport[], paths: string
 	const node = {self: uuidOf(4), current: {set: SET}, connectedServers: uuids(...up)};
 	await new RemovedNameHealer({
 		node: node as RemovedNameHealerOptions['node'],
+		journal: {writing: async () => Promise.resolve(undefined)},
+		onRepaired: async () => Promise.resolve(),
 		listReports: () => reports,
 		client: {
 			async send(peer, _path, request) {
@@ -31,7 +30,7 @@ const listRequests = async (up: number[], reports: StatusReport[], paths: string
 				return error === undefined ? {} : Promise.reject(error);
 			},
 		},
-	}).heal(paths.map(assumeBytePath));
+	}).heal(paths.map(path => ({path: assumeBytePath(path)})));
 	return requests;
 };
 
@@ -50,7 +49,10 @@ test('sends nothing if this node reaches all bricks, or no server does', async t
 	t.deepEqual(await listRequests([1, 2], [reportOf(1, SERVER_DOWN), reportOf(2, SERVER_DOWN)], ['f']), []);
 });
 
-test('stops without an error if the server fails', async t => {
+test('tries the next server after a failure, and does not reject', async t => {
 	const error = new HekafsError('HEKAFS_PEER_UNREACHABLE', 'h1 is unreachable');
-	t.deepEqual(await listRequests([1, 2], [reportOf(1)], ['a/f', 'b/f'], error), [[uuidOf(1), 'a', 1]]);
+	t.deepEqual(await listRequests([1, 2], [reportOf(1), reportOf(2)], ['a/f', 'b/f'], error), [
+		[uuidOf(1), 'a', 1],
+		[uuidOf(2), 'a', 1],
+	]);
 });
