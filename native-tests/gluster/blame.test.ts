@@ -4,7 +4,14 @@
 import {linkSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
-import {countBlame, findBlamed, readBlame, snapshotBlame, unblockSymlinks} from '../../src/gluster/blame.ts';
+import {
+	countBlame,
+	findBlamed,
+	readBlame,
+	requestFullEntryHeals,
+	snapshotBlame,
+	unblockSymlinks,
+} from '../../src/gluster/blame.ts';
 import {listOmitted, markOmitted, rebuildIndex, unmarkOmitted} from '../../src/gluster/heal-index.ts';
 import {cstring} from '../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../src/system/posix/xattr.ts';
@@ -86,6 +93,29 @@ nativeTest(
 		await t.throwsAsync(count, {message: /ERANGE/}, 'an unreadable xattr might be blame');
 	},
 );
+
+nativeTest(['root'], 'requests a full heal only while a blamed directory has no index of names', async t => {
+	using brick = new BrickFiles();
+	// The counters of data, metadata and entries, before and after.
+	const cases = {
+		lost: ['0 1 1', '1 1 2'],
+		indexed: ['0 0 1', '0 0 1'],
+		requested: ['1 0 1', '1 0 1'],
+		obsolete: ['1 1 0', '0 1 0'],
+	} as const;
+	const encode = (counters: string): Buffer<ArrayBuffer> =>
+		Buffer.from(counters.split(' ').flatMap(n => [0, 0, 0, Number(n)]));
+	for (const [n, [name, [before]]] of Object.entries(cases).entries()) {
+		mkdirSync(join(brick.root, name));
+		symlinkSync(`../../../${name}`, brick.handle(n));
+		brick.listInIndex(n);
+		brick.blame(name, encode(before));
+	}
+	mkdirSync(join(brick.root, '.glusterfs/indices/entry-changes', makeGfid(1)), {recursive: true});
+	t.is(await requestFullEntryHeals(brick.root, ['cfs-b']), 1);
+	for (const [name, [, after]] of Object.entries(cases))
+		t.deepEqual((await readBlame(join(brick.root, name), ['cfs-b'])).get('cfs-b'), encode(after), name);
+});
 
 nativeTest(['root'], 'a rebuild indexes the blame for marked servers, also of a directory', async t => {
 	using brick = new BrickFiles();

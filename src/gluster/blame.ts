@@ -10,6 +10,7 @@ import {lgetxattr, llistxattr, lremovexattr, lsetxattr, readXattrBytes} from '..
 import {
 	CHANGELOG_BYTES,
 	CHANGELOG_OFFSETS,
+	createIndexWriter,
 	INDICES_DIRECTORY,
 	type InspectedDirectories,
 	readIndex,
@@ -136,10 +137,12 @@ export const unblockSymlinks = async (
 
 /**
  * Requests a full entry heal of each blamed directory that has lost its index of changed names, without which a granular
- * heal always fails (GLUSTER.md G54). AFR takes a directory's data counter as that request (`afr_need_full_heal`).
+ * heal always fails (GLUSTER.md G54). AFR takes a directory's data counter as that request (`afr_need_full_heal`). A
+ * granular heal from another brick leaves the counter set, so this also clears the requests that have become obsolete.
+ * Call this only while all servers are up.
  * @param directory The brick directory.
  * @param clientNames Client translator names: `cfs-<uuid>`.
- * @returns The number of counters changed.
+ * @returns The number of new requests.
  * @throws The system error.
  */
 export const requestFullEntryHeals = async (
@@ -147,21 +150,26 @@ export const requestFullEntryHeals = async (
 	clientNames: readonly string[],
 ): Promise<number> => {
 	const {data, entries} = CHANGELOG_OFFSETS;
-	let changed = 0;
+	const addToIndex = createIndexWriter(directory);
+	let requests = 0;
 	for await (const {gfid, path, isDirectory} of readIndex(directory, 'xattrop', {mayBeNew: true})) {
-		const index = join(directory, INDICES_DIRECTORY, 'entry-changes', gfid);
-		if (!isDirectory || (await orNull(lstat(index))) !== null) continue;
-		for (const [name, counter] of await readBlame(path, clientNames)) {
-			if (counter.readInt32BE(entries) === 0 || counter.readInt32BE(data) !== 0) continue;
-			counter.writeInt32BE(1, data);
-			// A granular heal that is running lowers only this counter, and another heal must follow it.
-			counter.writeInt32BE(Math.abs(counter.readInt32BE(entries)) + 1, entries);
+		if (!isDirectory) continue;
+		const hasNames =
+			(await orNull(lstat(join(directory, INDICES_DIRECTORY, 'entry-changes', gfid)))) !== null;
+		for (const [name, counter] of await readBlameByHandle(path, clientNames)) {
+			const [isBlamed, isRequested] = [counter.readInt32BE(entries) !== 0, counter.readInt32BE(data) !== 0];
+			if (isBlamed === isRequested || (isBlamed && hasNames)) continue;
+			counter.writeInt32BE(Number(isBlamed), data);
+			// A granular heal that is running subtracts what it has read, and another heal must follow it.
+			if (isBlamed) counter.writeInt32BE(Math.abs(counter.readInt32BE(entries)) + 1, entries);
 			const result = await lsetxattr(cstring(path), cstring(blameXattr(name)), counter, counter.length, 0);
 			if (result < 0 && result !== Errno.ENOENT) throw systemError(errnoName(result), `setxattr of ${path}`);
-			changed++;
+			// A heal may have ended since the counter was read.
+			await addToIndex(gfid);
+			requests += Number(isBlamed);
 		}
 	}
-	return changed;
+	return requests;
 };
 
 /** Lists the names of a file's attributes that start with a prefix. */

@@ -11,7 +11,7 @@ import {clientName} from '../../gluster/volfile.ts';
 import {brickLogPath, type GlusterPorts} from '../../heal/gluster-ports.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
-import {listConnected} from '../../heal/probe.ts';
+import {isFullyConnected, listConnected} from '../../heal/probe.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
@@ -285,7 +285,10 @@ export class RepairSchedule {
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined || loop.heals?.pending !== 0) return;
 		const others = set.servers.map(({uuid}) => uuid).filter(uuid => uuid !== node.self);
-		if ((await node.ports.bricks.countBlame(directory, others).catch(() => 0)) > 0) loop.countSoon();
+		if ((await node.ports.bricks.countBlame(directory, others).catch(() => 0)) === 0) return;
+		loop.countSoon();
+		// No count includes an obsolete request.
+		await this.#requestFullEntryHeals(directory, set);
 	}
 
 	/** Returns the number of running servers that precede this one. A server without a brick comes last. */
@@ -322,13 +325,18 @@ export class RepairSchedule {
 			node.ports.log(
 				`heal: repaired ${repaired} partially created ${repaired === 1 ? 'file' : 'files'} on this node's brick`,
 			);
-		const requested = await requestFullEntryHeals(
+		return repaired + (await this.#requestFullEntryHeals(directory, set));
+	}
+
+	async #requestFullEntryHeals(directory: string, set: ServerSet): Promise<number> {
+		const {probe, ports} = this.#options.node;
+		if (!isFullyConnected(probe, set)) return 0;
+		const requests = await requestFullEntryHeals(
 			directory,
 			set.servers.map(({uuid}) => clientName(uuid)),
 		);
-		if (requested > 0)
-			node.ports.log('heal: comparing all names of directories whose list of changes is lost');
-		return repaired + requested;
+		if (requests > 0) ports.log('heal: comparing all names of directories whose list of changes is lost');
+		return requests;
 	}
 }
 
