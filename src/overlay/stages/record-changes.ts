@@ -145,8 +145,8 @@ const removals = (
 	const reportRemoval: ChangeReporter['report'] = (caller, operation, target, result, describe) => {
 		changes.report(caller, operation, target, result, describe);
 		if (isErrno(result) || gate.isHealed) return result;
-		const ino = operation === 'unlink' || operation === 'rmdir' ? ctx.removed?.ino : undefined;
-		const removed = target.path === null ? [] : [{path: toBytePath(target.path), ino}];
+		const file = operation === 'unlink' || operation === 'rmdir' ? (ctx.removed ?? undefined) : undefined;
+		const removed = target.path === null ? [] : [{path: toBytePath(target.path), file}];
 		protect?.({flushesJournal: !isScriptLockRecord({to: null, ...target}), removed});
 		return result;
 	};

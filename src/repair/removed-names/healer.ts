@@ -12,10 +12,11 @@ import {isFullyConnected} from '../../heal/probe.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type PeerSender} from '../../membership/keys/tls-client.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {RECORD_WAIT_MS} from '../../store/journal/format.ts';
+import {type FileState, RECORD_WAIT_MS} from '../../store/journal/format.ts';
 import {type Journal} from '../../store/journal/journal.ts';
 import {type RemovedName} from '../../store/journal/rename-tracking.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {S_IFDIR, S_IFMT} from '../../system/posix/statx.ts';
 import {getBaseName, getParentPath, joinPath, pathToBytes} from '../../system/util/byte-path.ts';
 import {groupBy} from '../../system/util/group-by.ts';
 import {NAMES_MAX, type RemovedNames} from './protocol.ts';
@@ -32,6 +33,13 @@ export interface RemovedNameHealerOptions {
 
 const reachesAllBricks = ({gate, reasons}: StatusReport): boolean =>
 	gate.state === 'open' && !reasons.some(({code}) => code === 'server-down' || code === 'address-changed');
+
+/**
+ * A request can arrive after the removal has returned, and a client may then have written to the restored file. The heal
+ * of a directory changes its time, but only an empty one is removed.
+ */
+const formatVersion = ({ino, mode, size, mtimeSec, mtimeNsec}: FileState): string =>
+	(mode & S_IFMT) === S_IFDIR ? ino : [ino, size, mtimeSec, mtimeNsec].join();
 
 /** Both sides of the request: the node that has removed names, and the server that heals them. */
 export class RemovedNameHealer {
@@ -58,16 +66,20 @@ export class RemovedNameHealer {
 
 	/**
 	 * Heals the names that another node has removed, if this node reaches all bricks.
-	 * @throws HekafsError as `Backing.call`, also for a path that is not below the root.
+	 * @throws HekafsError as `Backing.call`.
 	 */
 	async handle({directory, names}: RemovedNames): Promise<object> {
 		const {node, journal, onRepaired} = this.#options;
 		if (node.current?.set === undefined || !isFullyConnected(node.probe, node.current.set)) return {};
 		let hasRemoved = false;
-		// No file has the empty inode number, so such a name is only looked up.
-		for (const {name, ino = ''} of names) {
-			const path = pathToBytes(joinPath(directory, name));
-			if ((await journal.writing(async files => files.removeIfSame(path, ino))) === true) hasRemoved = true;
+		for (const {name, version} of names) {
+			const path = joinPath(directory, name);
+			const isRemoved = await journal.writing(async files => {
+				const [found] = await files.states([path]);
+				if (found == null || formatVersion(found) !== version) return false;
+				return files.removeIfSame(pathToBytes(path), found.ino);
+			});
+			hasRemoved ||= isRemoved === true;
 		}
 		if (hasRemoved) await onRepaired();
 		return {};
@@ -76,7 +88,9 @@ export class RemovedNameHealer {
 	async #send(server: NodeUuid, removed: readonly RemovedName[]): Promise<void> {
 		for (const [directory, group] of groupBy(removed, ({path}) => getParentPath(path)))
 			for (let i = 0; i < group.length; i += NAMES_MAX) {
-				const names = group.slice(i, i + NAMES_MAX).map(({path, ino}) => ({name: getBaseName(path), ino}));
+				const names = group
+					.slice(i, i + NAMES_MAX)
+					.map(({path, file}) => ({name: getBaseName(path), version: file && formatVersion(file)}));
 				await this.#options.client.send(server, '/v1/peer/removed', {directory, names}, RECORD_WAIT_MS);
 			}
 	}

@@ -8,8 +8,8 @@ export const NAMES_MAX = 20;
 const bytePathSchema = z.string().transform(assumeBytePath);
 const nameSchema = z.object({
 	name: bytePathSchema,
-	/** The inode number as 16 hexadecimal digits, if this was the file's last name. */
-	ino: z.string().optional(),
+	/** Identifies the file and its last change, if this was its last name. */
+	version: z.string().optional(),
 });
 
 /** Names in a directory, whose path is relative to the root. */

@@ -103,8 +103,8 @@ export class FormerNames {
 /** A name that a request has removed or renamed. */
 export interface RemovedName {
 	readonly path: BytePath;
-	/** As in `Removal`, if this was the file's last name. */
-	readonly ino?: string | undefined;
+	/** The file, if this was its last name. */
+	readonly file?: FileState | undefined;
 }
 
 /** Maximum number of removals tracked; the oldest are evicted. */

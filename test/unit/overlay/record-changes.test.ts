@@ -41,7 +41,7 @@ const setUp = (errno?: Errno) => {
 		},
 		protect({flushesJournal, removed}: Protection) {
 			if (flushesJournal) events.push('journal flushed');
-			for (const {path, ino} of removed) events.push(`healed ${path} ${ino}`);
+			for (const {path, file} of removed) events.push(`healed ${path} ${file?.ino}`);
 		},
 		inoOf: BigInt,
 		ctx: {

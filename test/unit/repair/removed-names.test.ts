@@ -4,7 +4,7 @@ import {type Reason} from '../../../src/membership/reason.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type StatusReport} from '../../../src/membership/report.ts';
 import {RemovedNameHealer, type RemovedNameHealerOptions} from '../../../src/repair/removed-names/healer.ts';
-import {removedNamesSchema} from '../../../src/repair/removed-names/protocol.ts';
+import {type RemovedNames, removedNamesSchema} from '../../../src/repair/removed-names/protocol.ts';
 import {HekafsError} from '../../../src/system/errors.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {makeNodeReport, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
@@ -55,4 +55,33 @@ test('tries the next server after a failure, and does not reject', async t => {
 		[uuidOf(1), 'a', 1],
 		[uuidOf(2), 'a', 1],
 	]);
+});
+
+test('the server removes a file that has returned, unless a client has changed it since', async t => {
+	const file = {ino: '0123456789abcdef', size: 1, mtimeSec: 1, mtimeNsec: 1, mode: 0o100644, uid: 0, gid: 0};
+	const listEvents = async (found: typeof file): Promise<string[]> => {
+		const events: string[] = [];
+		const files = {
+			states: async () => Promise.resolve([found]),
+			removeIfSame: async () => Promise.resolve(events.push('removed') > 0),
+		};
+		// Cast: one object is both nodes, with only the fields that they use.
+		const healer: RemovedNameHealer = new RemovedNameHealer({
+			node: {
+				self: uuidOf(4),
+				current: {set: SET},
+				connectedServers: uuids(1, 2),
+				probe: {kind: 'seen', view: {up: uuids(1, 2, 3)}},
+			},
+			journal: {writing: async (write: (given: unknown) => Promise<unknown>) => write(files)},
+			listReports: () => [reportOf(1)],
+			client: {send: async (_peer: unknown, _path: unknown, request: RemovedNames) => healer.handle(request)},
+			onRepaired: async () => Promise.resolve(events.push('published')),
+		} as unknown as RemovedNameHealerOptions);
+		await healer.heal([{path: assumeBytePath('d/f'), file}]);
+		return events;
+	};
+	t.deepEqual(await listEvents(file), ['removed', 'published']);
+	t.deepEqual(await listEvents({...file, mtimeNsec: 2}), []);
+	t.deepEqual(await listEvents({...file, ino: 'fedcba9876543210'}), []);
 });
