@@ -113,7 +113,7 @@ export class Components {
 			clusterView: () => this.#machine.extendView(discovery.clusterView()),
 			writeQuorum: settings.writeQuorum,
 			onDecision: decision => this.#onDecision(decision),
-			completeHeal: async () => this.repair.newNames.lookUp(),
+			completeHeal: async set => this.repair.newNames.lookUp(set),
 			afterHeal: async set => this.repair.removeResurrected(set),
 			requireIdentical: async requester => this.repair.scrubber.requireIdentical(requester),
 			resolveOwnAddress: async findings => settings.address ?? chooseOwnAddress(self, findings),

@@ -1,5 +1,6 @@
 /** Assembles the control loop and the coordinator of changes to the server set. */
 import {type Member} from '../membership/report.ts';
+import {type ServerSet} from '../membership/server-set.ts';
 import {ClusterReadiness} from './readiness.ts';
 import {ChangeCoordinator, type CoordinatorOptions} from './reconfigure/coordinator.ts';
 import {Mirror} from '../store/mirror/mirror.ts';
@@ -18,7 +19,7 @@ export interface ControlPlaneOptions
 	readonly node: ControllerState;
 	readonly members: () => readonly Member[];
 	/** Called when no heals are pending. A server is not ready while it hides a directory whose new name the heal has skipped. */
-	readonly completeHeal: () => Promise<void>;
+	readonly completeHeal: (set: ServerSet) => Promise<void>;
 	/** Called once all nodes are ready after a heal. */
 	readonly afterHeal: UnblamedRepair;
 }
@@ -37,7 +38,7 @@ export const assembleControlPlane = (options: ControlPlaneOptions): ControlPlane
 	const loop: Controller = new Controller({
 		...options,
 		repair: async set => {
-			await completeHeal();
+			await completeHeal(set);
 			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
 			return afterHeal(set);
 		},

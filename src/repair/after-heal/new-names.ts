@@ -4,7 +4,9 @@
  * has pending counters of its own (G15).
  */
 import {type ControllerState} from '../../heal/controller-state.ts';
+import {isFullyConnected} from '../../heal/probe.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
+import {type ServerSet} from '../../membership/server-set.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';
 import {type Journal} from '../../store/journal/journal.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
@@ -40,8 +42,11 @@ export class NewNameChecker {
 	 * Looks up the tracked names, and forgets them. Call when no heals are pending.
 	 * @throws HekafsError as `Backing.call`.
 	 */
-	async lookUp(): Promise<void> {
-		if (!this.#node.ports.gate.isHealed && this.#node.state?.brick != null) await this.#journal.catchUp();
+	async lookUp(set: ServerSet): Promise<void> {
+		const {ports, state, probe} = this.#node;
+		// A count makes its own connections, so it reaches a brick up to 3 s before the mount does. Another count follows.
+		if (!isFullyConnected(probe, set)) return;
+		if (!ports.gate.isHealed && state?.brick != null) await this.#journal.catchUp();
 		const names = [...this.#names];
 		for (let i = 0; i < names.length; i += BATCH_SIZE) {
 			const batch = names.slice(i, i + BATCH_SIZE);

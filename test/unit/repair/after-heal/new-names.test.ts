@@ -1,0 +1,44 @@
+/** Which names are looked up after a heal, and when. */
+import test from 'ava';
+import {type ControllerState} from '../../../../src/heal/controller-state.ts';
+import {NewNameChecker} from '../../../../src/repair/after-heal/new-names.ts';
+import {type JournalRecord} from '../../../../src/store/journal/format.ts';
+import {type Journal} from '../../../../src/store/journal/journal.ts';
+import {setOf, uuidOf, uuids} from '../../../support/sets.ts';
+
+const SET = setOf(1, [1, 2, 3]);
+
+// Cast: the checker reads no other fields.
+const recordOf = (operation: string, path: string, to?: string): JournalRecord =>
+	({
+		operation,
+		errno: 0,
+		path: Buffer.from(path),
+		to: to === undefined ? null : Buffer.from(to),
+	}) as unknown as JournalRecord;
+
+test("looks up a client's own new names once, after its mount has reconnected to all bricks", async t => {
+	const lookedUp: string[] = [];
+	const gate = {isHealed: true};
+	const view = {up: uuids(1, 2)};
+	const files = {states: async (paths: string[]) => Promise.resolve(lookedUp.push(...paths))};
+	// Casts: the checker uses no other fields.
+	const checker = new NewNameChecker(
+		{self: uuidOf(4), ports: {gate}, probe: {kind: 'seen', view}} as unknown as ControllerState,
+		{writing: async (write: (given: unknown) => Promise<unknown>) => write(files)} as unknown as Journal,
+	);
+	checker.trackRecords(uuidOf(4), [recordOf('rename', 'a', 'while healed')]);
+	gate.isHealed = false;
+	checker.trackRecords(uuidOf(1), [recordOf('rename', 'a', 'by another node')]);
+	checker.trackRecords(uuidOf(4), [
+		recordOf('create', 'created'),
+		recordOf('rename', 'a', 'renamed'),
+		recordOf('link', 'a', 'linked'),
+		recordOf('symlink', 'symlink'),
+	]);
+	await checker.lookUp(SET);
+	t.deepEqual(lookedUp, []);
+	view.up = uuids(1, 2, 3);
+	for (let i = 0; i < 2; i++) await checker.lookUp(SET);
+	t.deepEqual(lookedUp, ['renamed', 'linked', 'symlink']);
+});
