@@ -65,7 +65,6 @@ test('the server removes a file that has returned, unless a client has changed i
 			states: async () => Promise.resolve([found]),
 			removeIfSame: async () => Promise.resolve(events.push('removed') > 0),
 		};
-		// Cast: one object is both nodes, with only the fields that they use.
 		const healer: RemovedNameHealer = new RemovedNameHealer({
 			node: {
 				self: uuidOf(4),
@@ -77,6 +76,7 @@ test('the server removes a file that has returned, unless a client has changed i
 			listReports: () => [reportOf(1)],
 			client: {send: async (_peer: unknown, _path: unknown, request: RemovedNames) => healer.handle(request)},
 			onRepaired: async () => Promise.resolve(events.push('published')),
+			// Cast: one object is both nodes, with only the fields that they use.
 		} as unknown as RemovedNameHealerOptions);
 		await healer.heal([{path: assumeBytePath('d/f'), file}]);
 		return events;

@@ -8,23 +8,23 @@ import {setOf, uuidOf, uuids} from '../../../support/sets.ts';
 
 const SET = setOf(1, [1, 2, 3]);
 
-// Cast: the checker reads no other fields.
 const recordOf = (operation: string, path: string, to?: string): JournalRecord =>
 	({
 		operation,
 		errno: 0,
 		path: Buffer.from(path),
 		to: to === undefined ? null : Buffer.from(to),
-	}) as unknown as JournalRecord;
+	}) as unknown as JournalRecord; // Cast: the healer reads only these fields of a record.
 
 test("looks up a client's own new names once, after its mount has reconnected to all bricks", async t => {
 	const lookedUp: string[] = [];
 	const gate = {isHealed: true};
 	const view = {up: uuids(1, 2)};
 	const files = {states: async (paths: string[]) => Promise.resolve(lookedUp.push(...paths))};
-	// Casts: the checker uses no other fields.
 	const checker = new NewNameChecker(
+		// Cast: a real state needs a mount, and the healer reads only these fields.
 		{self: uuidOf(4), ports: {gate}, probe: {kind: 'seen', view}} as unknown as ControllerState,
+		// Cast: on a client, the healer calls only `writing`.
 		{writing: async (write: (given: unknown) => Promise<unknown>) => write(files)} as unknown as Journal,
 	);
 	checker.trackRecords(uuidOf(4), [recordOf('rename', 'a', 'while healed')]);
