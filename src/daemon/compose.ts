@@ -113,7 +113,7 @@ export class Components {
 			clusterView: () => this.#machine.extendView(discovery.clusterView()),
 			writeQuorum: settings.writeQuorum,
 			onDecision: decision => this.#onDecision(decision),
-			completeHeal: async set => this.repair.newNames.lookUp(set),
+			completeHeal: async set => this.repair.newNames.heal(set),
 			afterHeal: async set => this.repair.removeResurrected(set),
 			requireIdentical: async requester => this.repair.scrubber.requireIdentical(requester),
 			resolveOwnAddress: async findings => settings.address ?? chooseOwnAddress(self, findings),
@@ -153,7 +153,7 @@ export class Components {
 		const {settings, log} = this.#given;
 		const {node, loop, store, repair, cluster} = this;
 		const isCluster = settings.backend.kind === 'gluster';
-		const protect: OverlayOptions['protect'] = async ({flushesJournal, removed}) =>
+		const beforeReply: OverlayOptions['beforeReply'] = async ({flushesJournal, removed}) =>
 			Promise.all([
 				flushesJournal ? store.journal.flushForRequest() : undefined,
 				repair.removedNames.heal(removed),
@@ -173,7 +173,7 @@ export class Components {
 				? async request => store.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
 			onLinkedWrite: isCluster ? async file => repair.formerNames.checkWrite(file) : undefined,
-			protect: isCluster ? protect : undefined,
+			beforeReply: isCluster ? beforeReply : undefined,
 			findInode: isCluster ? async ino => store.inodeFinder.find(ino) : undefined,
 			history: {
 				fileLimitBytes: settings.history.fileLimitBytes,

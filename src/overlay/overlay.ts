@@ -43,7 +43,7 @@ import {createSharedState, openTables, type OverlayBuffers, type OverlayTables} 
 import {VirtualPin} from './virtual/virtual-pin.ts';
 import {type ReplayOverlay, type BackingFileInfo} from './inotify/replay.ts';
 import {registerReplayProcess} from './stages/inotify-replay.ts';
-import {type Protection} from './stages/record-changes.ts';
+import {type BeforeReplySteps} from './stages/record-changes.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 import {type HoldingOverlay} from '../store/lease/quiesce.ts';
 
@@ -72,7 +72,7 @@ export interface OverlayOptions {
 	/** Receives the changes of each request, as `History.record`. Omit to record no history. */
 	readonly history?: {readonly fileLimitBytes: number; readonly record: (recorded: RecordedChanges) => void};
 	/** Does what a request waits for before it returns. Without it, no request waits. */
-	readonly protect?: ((protection: Protection) => Promise<unknown>) | undefined;
+	readonly beforeReply?: ((steps: BeforeReplySteps) => Promise<unknown>) | undefined;
 	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
 	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
@@ -533,8 +533,8 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 			else if (message.kind === 'history') {
 				delivered++;
 				options.history?.record(message.recorded);
-			} else if (message.kind === 'protect')
-				void Promise.resolve(options.protect?.(message.protection)).then(() => sendResult(message.result, 0));
+			} else if (message.kind === 'before-reply')
+				void Promise.resolve(options.beforeReply?.(message.steps)).then(() => sendResult(message.result, 0));
 			else if (message.kind === 'linked-write')
 				void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
 			else if (message.kind === 'find-inode')

@@ -34,7 +34,7 @@ import {FullDiskGuard} from './brick-health/full-disk.ts';
 import {findLatestVersions} from './scrub/latest-versions.ts';
 import {makeRepairSchedule, type RepairSettings} from './split-brain/repair-schedule.ts';
 import {FormerNameRemover} from './after-heal/former-names.ts';
-import {NewNameChecker} from './after-heal/new-names.ts';
+import {NewNameHealer} from './after-heal/new-names.ts';
 import {ResurrectedFileCleaner} from './after-heal/resurrected-files.ts';
 import {RemovedNameHealer, type RemovedNameHealerOptions} from './removed-names/healer.ts';
 import {Scrubber, type ScrubberOptions} from './scrub/scrubber.ts';
@@ -155,7 +155,7 @@ export const assembleRepair = (dependencies: RepairDependencies) => {
 	return {
 		withdrawal,
 		formerNames,
-		newNames: new NewNameChecker(node, journal),
+		newNames: new NewNameHealer(node, journal),
 		removedNames: new RemovedNameHealer({
 			node,
 			journal,

@@ -22,7 +22,7 @@ import {type InodeLocation} from '../tables/inode-table.ts';
 import {ChangeDescriber} from './change-describer.ts';
 
 /** What must happen before a request returns, so that a heal does not undo its change. */
-export interface Protection {
+export interface BeforeReplySteps {
 	/** Whether to write all records so far to the servers, as `Journal.flushForRequest`. */
 	readonly flushesJournal: boolean;
 	/** See `RemovedNameHealer.heal`. */
@@ -38,7 +38,7 @@ export interface RecordingParts {
 	/** Like `ctx.inoOf`, but also maps the root. */
 	readonly inoOf: (nodeid: number) => bigint;
 	/** Blocks until the main thread has done this, or for RECORD_WAIT_MS. */
-	readonly protect?: (protection: Protection) => void;
+	readonly beforeReply?: (steps: BeforeReplySteps) => void;
 	/** `send` calls `History.record`. The content of a file above the limit is not read. Undefined disables the history. */
 	readonly history: {readonly fileLimitBytes: number; send(recorded: RecordedChanges): void} | undefined;
 }
@@ -71,7 +71,7 @@ export const withRecording = (ops: FilesystemOps, parts: RecordingParts): Filesy
 const creations = (
 	ops: FilesystemOps,
 	changes: ChangeReporter,
-	{ctx, protect}: RecordingParts,
+	{ctx, beforeReply}: RecordingParts,
 ): Partial<FilesystemOps> => {
 	const {describer} = changes;
 	const make =
@@ -119,7 +119,7 @@ const creations = (
 				describer.describeName(at, null, describer.identify(nodeid)),
 			]);
 			// Only the record distinguishes the link from a resurrected name (GLUSTER.md G20).
-			if (!isErrno(result)) protect?.({flushesJournal: true, removed: []});
+			if (!isErrno(result)) beforeReply?.({flushesJournal: true, removed: []});
 			return result;
 		},
 	};
@@ -128,7 +128,7 @@ const creations = (
 const removals = (
 	ops: FilesystemOps,
 	changes: ChangeReporter,
-	{ctx, gate, protect}: RecordingParts,
+	{ctx, gate, beforeReply}: RecordingParts,
 ): Partial<FilesystemOps> => {
 	const {describer} = changes;
 	/** Runs an operation that may remove one of a file's links. `file` is that file if it has other links. */
@@ -147,7 +147,7 @@ const removals = (
 		if (isErrno(result) || gate.isHealed) return result;
 		const file = operation === 'unlink' || operation === 'rmdir' ? (ctx.removed ?? undefined) : undefined;
 		const removed = target.path === null ? [] : [{path: toBytePath(target.path), file}];
-		protect?.({flushesJournal: !isScriptLockRecord({to: null, ...target}), removed});
+		beforeReply?.({flushesJournal: !isScriptLockRecord({to: null, ...target}), removed});
 		return result;
 	};
 	const remove = (operation: 'unlink' | 'rmdir') => (caller: Caller, parent: number, name: Buffer) => {

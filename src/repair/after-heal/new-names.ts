@@ -17,7 +17,7 @@ const NAMES_MAX = 8192;
 const BATCH_SIZE = 100;
 
 /** Tracks the names that links and renames create while this node is not healed. */
-export class NewNameChecker {
+export class NewNameHealer {
 	readonly #node: ControllerState;
 	readonly #journal: Pick<Journal, 'catchUp' | 'writing'>;
 	readonly #names = new Set<BytePath>();
@@ -42,7 +42,7 @@ export class NewNameChecker {
 	 * Looks up the tracked names, and forgets them. Call when no heals are pending.
 	 * @throws HekafsError as `Backing.call`.
 	 */
-	async lookUp(set: ServerSet): Promise<void> {
+	async heal(set: ServerSet): Promise<void> {
 		const {ports, state, probe} = this.#node;
 		// A count makes its own connections, so it reaches a brick up to 3 s before the mount does. Another count follows.
 		if (!isFullyConnected(probe, set)) return;

@@ -287,7 +287,7 @@ export class RepairSchedule {
 		const others = set.servers.map(({uuid}) => uuid).filter(uuid => uuid !== node.self);
 		if ((await node.ports.bricks.countBlame(directory, others).catch(() => 0)) === 0) return;
 		loop.countSoon();
-		// No count includes an obsolete request.
+		// glfsheal does not count a directory that has only a data counter, so no stall would lead to its removal.
 		await this.#requestFullEntryHeals(directory, set);
 	}
 
@@ -302,16 +302,16 @@ export class RepairSchedule {
 
 	/** Returns undefined if another node holds the lock. */
 	async #run(set: ServerSet, preferred: NodeUuid | undefined): Promise<readonly ConflictPlan[] | undefined> {
-		const onBrick = await this.#repairLocalBrick(set);
+		const localRepairs = await this.#repairLocalBrick(set);
 		const result = await this.#withLock(async () => this.#repair.run(set, preferred));
 		const {findings, links} = result ?? NO_REPAIRS;
-		const found = findings.length + links + onBrick;
+		const found = findings.length + links + localRepairs;
 		this.#stalled.recordCheck(found > 0);
 		const repaired = findings.some(({resolution}) => resolution !== undefined);
 		this.#pausedUntilMs =
 			this.#options.node.ports.now() + (findings.length > 0 && !repaired ? ADMIN_PAUSE_MS : HEAL_PAUSE_MS);
 		if (found > 0) this.#options.loop.countSoon();
-		if (repaired || links + onBrick > 0) await this.#options.onRepaired();
+		if (repaired || links + localRepairs > 0) await this.#options.onRepaired();
 		return result?.findings;
 	}
 
@@ -335,7 +335,8 @@ export class RepairSchedule {
 			directory,
 			set.servers.map(({uuid}) => clientName(uuid)),
 		);
-		if (requests > 0) ports.log('heal: comparing all names of directories whose list of changes is lost');
+		if (requests > 0)
+			ports.log('heal: requested a full entry heal of directories that have lost their name index');
 		return requests;
 	}
 }

@@ -5,7 +5,7 @@ import {type NameReport} from '../../../src/store/mirror/dirty-queue.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {
-	type Protection,
+	type BeforeReplySteps,
 	type RecordingParts,
 	withRecording,
 } from '../../../src/overlay/stages/record-changes.ts';
@@ -39,7 +39,7 @@ const setUp = (errno?: Errno) => {
 			countWrite: recordEvent('wrote'),
 			recordWrites: () => COUNTER,
 		},
-		protect({flushesJournal, removed}: Protection) {
+		beforeReply({flushesJournal, removed}: BeforeReplySteps) {
 			if (flushesJournal) events.push('journal flushed');
 			for (const {path, file} of removed) events.push(`healed ${path} ${file?.ino}`);
 		},

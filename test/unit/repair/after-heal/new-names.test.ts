@@ -1,7 +1,7 @@
 /** Which names are looked up after a heal, and when. */
 import test from 'ava';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
-import {NewNameChecker} from '../../../../src/repair/after-heal/new-names.ts';
+import {NewNameHealer} from '../../../../src/repair/after-heal/new-names.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 import {type Journal} from '../../../../src/store/journal/journal.ts';
 import {setOf, uuidOf, uuids} from '../../../support/sets.ts';
@@ -21,24 +21,24 @@ test("looks up a client's own new names once, after its mount has reconnected to
 	const gate = {isHealed: true};
 	const view = {up: uuids(1, 2)};
 	const files = {states: async (paths: string[]) => Promise.resolve(lookedUp.push(...paths))};
-	const checker = new NewNameChecker(
+	const healer = new NewNameHealer(
 		// Cast: a real state needs a mount, and the healer reads only these fields.
 		{self: uuidOf(4), ports: {gate}, probe: {kind: 'seen', view}} as unknown as ControllerState,
 		// Cast: on a client, the healer calls only `writing`.
 		{writing: async (write: (given: unknown) => Promise<unknown>) => write(files)} as unknown as Journal,
 	);
-	checker.trackRecords(uuidOf(4), [recordOf('rename', 'a', 'while healed')]);
+	healer.trackRecords(uuidOf(4), [recordOf('rename', 'a', 'while healed')]);
 	gate.isHealed = false;
-	checker.trackRecords(uuidOf(1), [recordOf('rename', 'a', 'by another node')]);
-	checker.trackRecords(uuidOf(4), [
+	healer.trackRecords(uuidOf(1), [recordOf('rename', 'a', 'by another node')]);
+	healer.trackRecords(uuidOf(4), [
 		recordOf('create', 'created'),
 		recordOf('rename', 'a', 'renamed'),
 		recordOf('link', 'a', 'linked'),
 		recordOf('symlink', 'symlink'),
 	]);
-	await checker.lookUp(SET);
+	await healer.heal(SET);
 	t.deepEqual(lookedUp, []);
 	view.up = uuids(1, 2, 3);
-	for (let i = 0; i < 2; i++) await checker.lookUp(SET);
+	for (let i = 0; i < 2; i++) await healer.heal(SET);
 	t.deepEqual(lookedUp, ['renamed', 'linked', 'symlink']);
 });
