@@ -475,6 +475,8 @@ export class Controller {
 			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
 			return;
 		}
+		// Plan nothing before the first poll, which may show a newer set, or that this machine is a clone.
+		if (!node.polled) return;
 		const action = await this.planAction();
 		if (action.kind === 'none' && node.probe?.kind === 'seen') node.setMountProblem(undefined); // The client reconnected.
 		// During a server set change, a node switches over on request, or once no coordinator reports the change. A deferring node
@@ -488,8 +490,7 @@ export class Controller {
 		// only if it is missing in two consecutive ticks.
 		const missed = this.#brickMissed;
 		this.#brickMissed = isSuspended && action.kind === 'start-brick' && node.state?.pending != null;
-		// Do nothing before the first poll: a newer set may have come into use while this node was down.
-		if (action.kind === 'none' || action.kind === 'rebuild-brick' || !node.polled) return;
+		if (action.kind === 'none' || action.kind === 'rebuild-brick') return;
 		if (isSuspended && !(missed && this.#brickMissed)) return;
 		// A first count would also check the readiness of every member, twice for each join.
 		const isJoiningHealthy =

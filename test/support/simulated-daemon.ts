@@ -17,6 +17,7 @@ import {type SetChange} from '../../src/membership/change.ts';
 import {Gate} from '../../src/membership/gate.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';
+import {type Reason} from '../../src/membership/reason.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type ReplicaRequest, type ReplicaStatus} from '../../src/membership/replica-status.ts';
@@ -83,6 +84,8 @@ export class SimulatedDaemon {
 	/** The mount that the overlay currently uses. */
 	overlay: SimulatedMount | undefined;
 	alive = true;
+	/** Why the first round of discovery suspends this node, as it does a clone. */
+	suspension: Reason | undefined;
 	readonly mounts = new Set<SimulatedMount>();
 	#generation = 0;
 	#latest: PeerObservation | undefined;
@@ -334,6 +337,7 @@ export class SimulatedDaemon {
 				answer.kind === 'report' && answer.report.acting !== undefined ? [answer.report.acting] : [],
 			),
 			hints: [],
+			notJoined: this.#latest === undefined ? undefined : this.suspension,
 			areServersHealthy: areHealthy(
 				this.node.state?.set.servers.filter(({uuid}) => uuid !== this.node.self) ?? [],
 				answers,
