@@ -19,7 +19,7 @@ eventually "the filesystem is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "the three filesystems are mounted side by side" 'cd /tmp && mkdir overlay gluster localfs && mount --bind /etc/hekafs overlay && mount --bind /mnt localfs &&
 	mount --bind "$(grep -o "/run/hekafs/gen/[0-9]*" /proc/mounts | tail -n 1)" gluster'
 for name in overlay gluster localfs; do
-	limit_s=500 shell "the cases run on $name" "mkdir /tmp/$name/$name && python3 /mnt/posix-answers.py /tmp/$name/$name >/mnt/results"
+	limit_s=500 shell "the cases run on $name" "mkdir /tmp/$name/$name && BACKING=GlusterFS python3 /mnt/posix-answers.py /tmp/$name/$name >/mnt/results"
 	echo "$name: $(cat "$work/debs/results")"
 done
 shell "umount" 'umount -i /tmp/overlay /tmp/gluster && umount /etc/hekafs'
