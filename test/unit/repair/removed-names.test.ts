@@ -14,10 +14,16 @@ const SERVER_DOWN = reasonFor.serverDown(serverOf(3));
 const reportOf = (n: number, ...reasons: Reason[]): StatusReport => makeNodeReport(n, SET, {reasons});
 
 /** Returns the requests of node 4, each as its receiver, its directory and the number of names. */
-const listRequests = async (up: number[], reports: StatusReport[], paths: string[], error?: Error) => {
+const listRequests = async (
+	up: number[],
+	reports: StatusReport[],
+	paths: string[],
+	{error, hasProbe = true}: {readonly error?: Error; readonly hasProbe?: boolean} = {},
+) => {
 	const requests: unknown[] = [];
-	// Cast: only the handler needs a mount.
-	const node = {self: uuidOf(4), current: {set: SET}, connectedServers: uuids(...up)};
+	const current = {set: SET, up: async () => Promise.resolve(uuids(...up))};
+	// Cast: only the handler needs the rest of a mount.
+	const node = {self: uuidOf(4), current, connectedServers: hasProbe ? uuids(...up) : undefined};
 	await new RemovedNameHealer({
 		node: node as RemovedNameHealerOptions['node'],
 		journal: {writing: async () => Promise.resolve(undefined)},
@@ -49,9 +55,14 @@ test('sends nothing if this node reaches all bricks, or no server does', async t
 	t.deepEqual(await listRequests([1, 2], [reportOf(1, SERVER_DOWN), reportOf(2, SERVER_DOWN)], ['f']), []);
 });
 
+test('asks the mount for its bricks if the probe has timed out', async t => {
+	const reports = [reportOf(3), reportOf(2)];
+	t.deepEqual(await listRequests([1, 2], reports, ['f'], {hasProbe: false}), [[uuidOf(2), '', 1]]);
+});
+
 test('tries the next server after a failure, and does not reject', async t => {
 	const error = new HekafsError('HEKAFS_PEER_UNREACHABLE', 'h1 is unreachable');
-	t.deepEqual(await listRequests([1, 2], [reportOf(1), reportOf(2)], ['a/f', 'b/f'], error), [
+	t.deepEqual(await listRequests([1, 2], [reportOf(1), reportOf(2)], ['a/f', 'b/f'], {error}), [
 		[uuidOf(1), 'a', 1],
 		[uuidOf(2), 'a', 1],
 	]);
