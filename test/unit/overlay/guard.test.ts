@@ -98,7 +98,8 @@ test('does not retry a mutation whose reply was lost while this node was frozen'
 });
 
 test('waits for the gate when the overlay is a mount ahead of it', t => {
-	const {set, attach, guard, gate} = setUp();
+	// The third attempt ends the wait, so the limit only keeps the test from hanging.
+	const {set, attach, guard, gate} = setUp(30_000);
 	attach(2);
 	set('open', 1);
 	const enter = gate.enter.bind(gate);
