@@ -53,8 +53,6 @@ const EXCLUSIVE = /\/(overlay\/leaks|gluster\/faults)\./;
 /** On a saturated machine, these would miss deadlines of hekafsd, or lose leases and so exceed their budgets. */
 const SENSITIVE =
 	/\/(checker\/consistency|membership\/growth|cluster\/(bad-disk|lost-server|restart|request-budgets))\./;
-/** At the full size, this has the `--write-wait` that ships, which a heal outlasts on a saturated machine. */
-const AWAITS_HEALS = /\/cluster\/fault-schedules\./;
 /** These start no cluster. */
 const LOCAL = new RegExp(
 	[
@@ -65,8 +63,11 @@ const LOCAL = new RegExp(
 		.map(name => `/${name}`)
 		.join('|'),
 );
-/** At the full size, this starts three clusters at once. */
-const BENCHMARK = /\/commands\/bench\./;
+/**
+ * At the full size, the benchmark starts three clusters at once, and the fault schedules have the `--write-wait` that
+ * ships. Their four nodes need up to 70 % of it for a heal on two CPUs.
+ */
+const NEEDS_ALL_CPUS = /\/(commands\/bench|cluster\/fault-schedules)\./;
 /** These run without `FOR_THROUGHPUT`, as HekaFS does in production. */
 const AS_SHIPPED = /\/(checker\/consistency|cluster\/smoke|commands\/(guides|package))\./;
 
@@ -164,8 +165,7 @@ const withCoverage = (job: UnscheduledJob, directory: string): UnscheduledJob =>
 
 const classify = (files: readonly string[]): NonNullable<Demand['native']> => {
 	if (files.some(file => EXCLUSIVE.test(file))) return 'exclusive';
-	if (files.some(file => SENSITIVE.test(file) || (IS_FULL_SIZE && AWAITS_HEALS.test(file))))
-		return 'sensitive';
+	if (files.some(file => SENSITIVE.test(file))) return 'sensitive';
 	return files.every(file => LOCAL.test(file)) ? 'local' : 'cluster';
 };
 
@@ -220,7 +220,7 @@ const estimateLoad = (
 	{table, slowdown}: Selection,
 ): number => {
 	if (native === 'exclusive' || argv.includes(AT_IDLE_PRIORITY[2]!)) return 0;
-	if (IS_FULL_SIZE && files.some(file => BENCHMARK.test(file))) return CAPACITY;
+	if (IS_FULL_SIZE && files.some(file => NEEDS_ALL_CPUS.test(file))) return CAPACITY;
 
 	const {wall, cpu} = sumTimes(table, rows);
 	const least = LEAST_LOADS[native ?? 'local'];
