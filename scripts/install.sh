@@ -2,12 +2,12 @@
 # (the clone).
 # shellcheck shell=bash
 
-readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd)
-# The programs of those packages, for other distributions.
+readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd bzip2 xz-utils)
+# The programs of those packages, for other distributions. Only `apply` of such an archive needs bzip2 or xz.
 readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl zstd)
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
-readonly TEST_PACKAGES=(age btrfs-progs build-essential bzip2 chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs xz-utils)
+readonly TEST_PACKAGES=(age btrfs-progs build-essential chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
 readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=20.19
 # The pinned Node.js 24, as npm ships it.

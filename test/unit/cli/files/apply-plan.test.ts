@@ -18,6 +18,7 @@ import {compileExclusions} from '../../../../src/store/transaction/exclusions.ts
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
+import {testWithProgram} from '../../../support/with-program.ts';
 
 const {signal} = new AbortController();
 
@@ -73,14 +74,6 @@ with tarfile.open("a", "w", format=tarfile.PAX_FORMAT) as archive:
 	member = tarfile.TarInfo("f"); member.pax_headers = ${JSON.stringify(headers)}; archive.addfile(member)'`;
 
 for (const [title, script] of Object.entries({
-	xz: 'touch f; tar -cJf a f',
-	bzip2: 'touch f; tar -cjf a f',
-	...Object.fromEntries(
-		['gzip', 'zstd', 'xz', 'bzip2'].map(name => [
-			`${name} and padding`,
-			`touch f; tar -c f | ${name} >a; truncate -s 200K a`,
-		]),
-	),
 	'a first name that resembles bzip2': 'touch BZh9 f; tar -cf a BZh9 f',
 	'unknown pax keywords': packWithHeaders({hdrcharset: 'BINARY', 'LIBARCHIVE.creationtime': '1'}),
 	'an extended attribute that cannot be set': packWithHeaders({'SCHILY.xattr.security.capability': 'x'}),
@@ -95,12 +88,20 @@ test('rejects a reserved name after a member with a longer time', async t => {
 	await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {code: 'HEKAFS_REFUSED'});
 });
 
-test('rejects truncated compressed archives', async t => {
-	for (const name of ['gzip', 'zstd', 'xz', 'bzip2']) {
+for (const name of ['gzip', 'zstd', 'xz', 'bzip2']) {
+	testWithProgram(name, `extracts an archive with ${name}, also if it is padded`, async t => {
+		const cwd = prepare(t, `touch f; tar -c f | ${name} >a; cp a padded; truncate -s 200K padded`);
+		for (const archive of ['a', 'padded']) {
+			using extracted = await extractSource(join(cwd, archive), signal);
+			t.is(readFileSync(join(extracted.tree, 'f'), 'utf8'), '');
+		}
+	});
+
+	testWithProgram(name, `rejects a truncated archive with ${name}`, async t => {
 		const cwd = prepare(t, `touch f; tar -c f | ${name} | head -c -4 >a`);
 		await t.throwsAsync(extractSource(join(cwd, 'a'), signal), {message: /damaged/});
-	}
-});
+	});
+}
 
 test('tells the directories that an archive lists from their parents', async t => {
 	const cwd = prepare(
