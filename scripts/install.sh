@@ -3,7 +3,7 @@
 # shellcheck shell=bash
 
 readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd bzip2 xz-utils)
-# The programs of those packages, for other distributions. Only `apply` of such an archive needs bzip2 or xz.
+# The programs that other distributions must have. bzip2 and xz are optional: only archives in those formats need them.
 readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl zstd)
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.

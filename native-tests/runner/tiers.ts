@@ -64,8 +64,8 @@ const LOCAL = new RegExp(
 		.join('|'),
 );
 /**
- * At the full size, the benchmark starts three clusters at once, and the fault schedules have the `--write-wait` that
- * ships. Their four nodes need up to 70 % of it for a heal on two CPUs.
+ * At the full size, the benchmark starts three clusters at once. The fault schedules then use the default
+ * `--write-wait`, which a heal outlasts if their four nodes share two CPUs with another job.
  */
 const NEEDS_ALL_CPUS = /\/(commands\/bench|cluster\/fault-schedules)\./;
 /** These run without `FOR_THROUGHPUT`, as HekaFS does in production. */

@@ -2,7 +2,7 @@
 import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from '../../native-tests/support/installed.ts';
 
-/** Registers a serial test. */
+/** Like ava's `test.serial`, for a test that needs `program` in PATH. */
 export const testWithProgram = (
 	program: string,
 	title: string,
