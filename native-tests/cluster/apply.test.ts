@@ -211,6 +211,55 @@ nativeTest(NEEDS, 'a hook runs on one node at a time, stops at a failure, and ru
 	t.deepEqual(await run('run-hook', 'rolling', 'h2'), {exitCode: 0, results: ['ok'], runs: ['h2 2']});
 });
 
+const HELD_LIMIT_S = 20;
+/** Records its release, and keeps its turn while `/run/held-open` exists. */
+const HELD_HOOK = `#!/bin/sh -e
+# hekafs-paths: held/release
+# hekafs-delay: 0
+# hekafs-parallel: 1
+# hekafs-limit: ${HELD_LIMIT_S}
+cp ${ROOT}/held/release /run/held-release
+while [ -e /run/held-open ]; do sleep 0.1; done
+`;
+
+soakTest(NEEDS, 'a node that is frozen in its turn keeps it until the limit of the hook', async t => {
+	const cluster = await threeServers(t);
+	const {hosts} = cluster.lab;
+	const deploy = async (host: Host, release: string, ...options: string[]): Promise<string[]> => {
+		await host.shell(`mkdir -p /srv/held; printf ${release} >/srv/held/release`);
+		return listResults(await runHfsConfig(host, 'apply', '/srv/held', 'held', '--yes', ...options));
+	};
+	const waitForStart = async (among: readonly Host[]): Promise<Host> =>
+		waitFor(
+			async () => {
+				for (const host of among) if ((await host.readFile('/run/held-release')) === '2') return host;
+				return false;
+			},
+			{what: 'a node starts the hook'},
+		);
+	await installHook(t, cluster, 'held', HELD_HOOK);
+	t.deepEqual(await deploy(cluster.host(1), '1', '--wait'), ALL_OK);
+
+	for (const host of hosts) await host.writeFile('/run/held-open', '');
+	const deployedMs = performance.now();
+	await deploy(cluster.host(1), '2');
+	const first = await waitForStart(hosts);
+	const others = hosts.filter(host => host !== first);
+	{
+		using _frozen = first.freeze();
+		for (const host of others) await host.run(['rm', '/run/held-open']);
+		await waitForStart(others);
+		t.true(performance.now() - deployedMs > HELD_LIMIT_S * 1000, 'the first run could have continued');
+		t.deepEqual(await deploy(others[0]!, '3', '--wait'), ['ok', 'ok']);
+	}
+	await first.run(['rm', '/run/held-open']);
+	await waitFor(async () => (await first.readFile('/run/held-release')) === '3', {
+		what: 'the resumed node runs the present release',
+	});
+	await cluster.waitUntilHealed();
+	t.deepEqual(await deploy(first, '4', '--wait'), ALL_OK);
+});
+
 /** Restarts HAProxy, which refuses a key that is not the certificate's. */
 const HAPROXY_HOOK = `#!/bin/sh
 # hekafs-paths: proxy/*

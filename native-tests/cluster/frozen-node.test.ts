@@ -26,20 +26,6 @@ const DUMP_LOCKS = `rm -f /run/gluster/*.dump.*; kill -USR1 $(cat /run/hekafs/br
 until ls /run/gluster/*.dump.* >/dev/null 2>&1; do sleep 0.02; done
 sed -n "\\|^path=/$1$|,/^$/p" /run/gluster/*.dump.*`;
 
-/** Stops all processes of a host except its init. Disposal continues them. */
-const freeze = (host: Host): Disposable => {
-	const signalAll = (signal: NodeJS.Signals): void => {
-		for (const {pid, outsidePid} of host.processes())
-			try {
-				if (pid !== 1) process.kill(outsidePid, signal);
-			} catch (error) {
-				if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
-			}
-	};
-	signalAll('SIGSTOP');
-	return {[Symbol.dispose]: () => signalAll('SIGCONT')};
-};
-
 /** Returns the path of a file in a server's brick, as the test process sees it. */
 const findReplica = (server: Host, file: string): string => {
 	const bricks = join(server.directory, 'var/lib/hekafs/bricks');
@@ -73,7 +59,7 @@ const freezeInTransaction = async (
 			});
 			const writer = await h4.spawn(['sh', '-c', script(++attempt)]);
 			await stopped;
-			const frozen = freeze(h4);
+			const frozen = h4.freeze();
 			if (/\(ACTIVE\).*HOST:h4/.test(await h1.shell(DUMP_LOCKS, [file])) && isHit(attempt))
 				return {...frozen, writer};
 			frozen[Symbol.dispose]();
@@ -117,7 +103,7 @@ soakTest(
 		await using _blocker = await hold(h2, `${await findPrivateMount(h2)}/.hekafs/renames`);
 		await using user = await hold(h3, `${ROOT}/user-lock`);
 		{
-			using _bystander = freeze(h3);
+			using _bystander = h3.freeze();
 			const {stdout, stderr} = await h1.exec([
 				'sh',
 				'-c',
@@ -128,7 +114,7 @@ soakTest(
 			await waitFor(async () => (await fetchStatus(h1)).reasons.some(({code}) => code === 'calls-failing'), {
 				what: 'the status report has the reason too',
 			});
-			using _frozen = freeze(h2);
+			using _frozen = h2.freeze();
 			await checkResumes(t, h1, rename);
 			t.true(isDisconnected(cluster, h1, h2));
 			t.is(

@@ -68,6 +68,20 @@ const assertUndo = async (t: ExecutionContext, writer: Host, restorer: Host, at:
 	t.is(await sh(restorer, 'hfs_config show app/conf@-1'), `from ${writer.name}\n`);
 };
 
+/** Deploys a file whose hook takes turns, which nodes with 0.4.0 do not. */
+const assertRollout = async (t: ExecutionContext, deployer: Host, hosts: readonly Host[]): Promise<void> => {
+	const hook = `#!/bin/sh\n# hekafs-paths: rollout/*\n# hekafs-parallel: 1\ncp ${ROOT}/rollout/release /run\n`;
+	for (const host of hosts) {
+		await host.shell('printf %s "$1" >/run/hook; install -D /run/hook /etc/hekafs.d/hooks.d/rollout', [hook]);
+		await waitFor(async () => (await sh(host, 'hfs_config plugins')).includes('rollout'), {
+			what: `${host.name} has loaded the hook`,
+		});
+	}
+	await sh(deployer, 'mkdir /run/new; printf 1 >/run/new/release');
+	await sh(deployer, 'hfs_config apply /run/new rollout --yes --rollback-on-failure');
+	for (const host of hosts) t.is(await host.readFile('/run/release'), '1', host.name);
+};
+
 /** During the action, two nodes take turns at writing a file, which the other reads just before and just after. */
 const withReadChecks = async (
 	t: ExecutionContext,
@@ -118,6 +132,7 @@ soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.4.0 one by one under
 		t.regex(await sh(h1, 'hfs_config purge leak --yes'), /^Erased 1 version/m);
 		await assertUndo(t, h1, h2, at);
 		await assertUndo(t, h3, h1, at);
+		await assertRollout(t, h1, hosts);
 
 		// The quorum then has a server of each version, and the old one reports no state of its replica (ADR-0100).
 		await sh(h2, 'pid=$(cat /run/hekafs/hekafsd.pid); kill $pid; tail --pid=$pid -f /dev/null');

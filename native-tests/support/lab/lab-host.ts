@@ -179,6 +179,20 @@ export class Host implements NetworkEndpoint {
 		this.signal(pid, 'SIGCONT');
 	}
 
+	/** Stops all processes except init, as `docker pause` does. Disposal continues them. */
+	freeze(): Disposable {
+		const signalAll = (signal: NodeJS.Signals): void => {
+			for (const {pid, outsidePid} of this.processes())
+				try {
+					if (pid !== 1) process.kill(outsidePid, signal);
+				} catch (error) {
+					if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
+				}
+		};
+		signalAll('SIGSTOP');
+		return {[Symbol.dispose]: () => signalAll('SIGCONT')};
+	}
+
 	readFile(path: string, options?: CommandOptions): Promise<string> {
 		return this.run(['cat', '--', path], options);
 	}
