@@ -224,13 +224,15 @@ class DaemonHooks {
 			results: [],
 			pending: [],
 		};
-		// The caller reads the results incrementally, so these must come last.
-		const unusable = isComplete && path !== undefined ? this.#hooks.listUnusable(path) : [];
+		const ofPath = path === undefined ? [] : this.#hooks.listUnusable(path);
+		const unusable = run === undefined ? ofPath : this.#listUnusableNamed(run.hook);
 		const other = this.problems.find(({name}) => !unusable.some(each => each.name === name));
+		// The caller reads the results incrementally, so these must come last.
+		const failures = unusable.filter(({name}) => isComplete && !results.some(({hook}) => hook === name));
 		return {
 			isComplete,
-			results: [...results, ...unusable.map(({name, problem}) => ({hook: name, problem}))],
-			warning: other && `${other.name}: ${other.problem}`,
+			results: [...results, ...failures.map(({name, problem}) => ({hook: name, problem}))],
+			warning: other === undefined || run !== undefined ? undefined : `${other.name}: ${other.problem}`,
 			pending: [...pending].map(({name, turn}) => ({
 				hook: name,
 				isQueued: turn?.isWaiting === true,
@@ -242,16 +244,21 @@ class DaemonHooks {
 	/** See `Plugins.getHookTurn`. */
 	getTurn({from, hook, claim}: TurnRequest): TurnState | null {
 		if (!this.#isLoaded || this.#isStopped) return null;
-		// A slip while a failed hook is repaired must not continue the rollout. The folder's problem has its path as the name.
-		if (this.#hooks.listUnusable('').some(({name}) => name === hook || isAbsolute(name))) return null;
 		const turn = this.all.find(({name}) => name === hook)?.turn;
-		return turn === undefined ? NO_TURN : turn.respond(from, claim);
+		if (turn !== undefined) return turn.respond(from, claim);
+		// A slip while a failed hook is repaired must not continue the rollout.
+		return this.#listUnusableNamed(hook).length > 0 ? null : NO_TURN;
 	}
 
 	/** Stops all hooks permanently. */
 	stop(): void {
 		this.#isStopped = true;
 		this.#stopLoop();
+	}
+
+	/** The problem of the whole folder has its path as the name. */
+	#listUnusableNamed(hook: string): Hooks['problems'] {
+		return this.#hooks.listUnusable('').filter(({name}) => name === hook || isAbsolute(name));
 	}
 
 	#requestScan(): void {

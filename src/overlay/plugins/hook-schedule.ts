@@ -25,7 +25,8 @@ export const filterStamps = (stamps: FileStamps, matches: (text: string) => bool
 const withoutTimes = (stamp: string): string =>
 	stamp.endsWith('=') ? stamp.split(' ').slice(-4).join(' ') : stamp;
 
-const hasSameContent = (before: FileStamps, now: FileStamps): boolean =>
+/** Whether two scans have the same files with the same contents, modes and owners. */
+export const hasSameContent = (before: FileStamps, now: FileStamps): boolean =>
 	before.size === now.size &&
 	[...now].every(([path, stamp]) => withoutTimes(stamp) === withoutTimes(before.get(path) ?? ''));
 
@@ -58,8 +59,8 @@ export class HookSchedule {
 	#running = false;
 	/** Whether the files have stayed the same during the last run. If not, the run may have read other content. */
 	#lastRun: 'unchecked' | 'undisturbed' | 'disturbed' = 'undisturbed';
-	/** A run on demand is `started` until it succeeds. */
-	#request: 'none' | 'pending' | 'started' = 'none';
+	/** Whether a run on demand has yet to start. */
+	#isRequested = false;
 	#failures = 0;
 	/** When the delay after the first change ends. */
 	#changedDueMs = Number.POSITIVE_INFINITY;
@@ -83,7 +84,7 @@ export class HookSchedule {
 
 	/** The paths that have changed since the last successful run, or that a run has received since, or is to receive. */
 	get unconfirmed(): readonly BytePath[] {
-		const requested = this.#request === 'pending' ? this.#lastScan.keys() : [];
+		const requested = this.#isRequested ? this.#lastScan.keys() : [];
 		return [...diffStamps(this.#lastSuccess, this.#lastScan), ...this.#attempted, ...requested];
 	}
 
@@ -124,7 +125,7 @@ export class HookSchedule {
 			this.skipsSameContent && this.#lastAttempt === undefined && this.#lastRun === 'undisturbed';
 		if (changed && maySkip && hasSameContent(this.#lastSuccess, stamps))
 			[this.#lastSuccess, changed] = [stamps, false];
-		changed ||= this.#request === 'pending';
+		changed ||= this.#isRequested;
 		if (changed !== this.#changed)
 			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#changed = changed;
@@ -132,46 +133,41 @@ export class HookSchedule {
 
 	/** Makes a run for all files due at once, or after the current run. */
 	requestRun(nowMs: number): void {
-		this.#request = 'pending';
+		this.#isRequested = true;
 		this.#changed = true;
 		this.#changedDueMs = nowMs;
 	}
 
 	/**
 	 * Adapts to a new version of the hook. A failed run is retried immediately.
-	 * @param filter Keeps the stamps that match the new patterns.
+	 * @param matches Whether a path matches the new patterns.
 	 */
-	reconfigure(filter: (stamps: FileStamps) => FileStamps, nowMs: number): void {
-		this.#lastSuccess = filter(this.#lastSuccess);
-		this.#lastScan = filter(this.#lastScan);
-		if (this.#lastAttempt !== undefined) this.#lastAttempt = filter(this.#lastAttempt);
+	reconfigure(matches: (path: string) => boolean, nowMs: number): void {
+		this.#lastSuccess = filterStamps(this.#lastSuccess, matches);
+		this.#lastScan = filterStamps(this.#lastScan, matches);
+		if (this.#lastAttempt !== undefined) this.#lastAttempt = filterStamps(this.#lastAttempt, matches);
+		for (const path of this.#attempted) if (!matches(decodePath(path))) this.#attempted.delete(path);
 		if (this.#failures > 0) this.#retryDueMs = nowMs;
 		this.#failures = 0;
 	}
 
 	/**
 	 * Starts a run if one is due.
-	 * @returns The sorted paths that changed since the last successful run; undefined if no run starts.
+	 * @returns The sorted paths that have changed since the last successful run, and those of the failed runs since, which
+	 *   may have loaded a content that has been reverted; undefined if no run starts.
 	 */
 	beginRun(nowMs: number): readonly BytePath[] | undefined {
 		if (!this.isDue(nowMs)) return undefined;
 		const stamps = this.#lastScan;
-		const paths = new Set(diffStamps(this.#lastSuccess, stamps));
-		// Include files that a failed run saw as changed and that have since been reverted.
-		if (this.#lastAttempt !== undefined)
-			for (const path of diffStamps(this.#lastAttempt, stamps)) paths.add(path);
-		if (this.#request !== 'none') {
-			for (const path of stamps.keys()) paths.add(path);
-			this.#request = 'started';
-		}
-		for (const path of paths) this.#attempted.add(path);
+		for (const path of this.unconfirmed) this.#attempted.add(path);
+		this.#isRequested = false;
 		this.#lastAttempt = stamps;
 		this.#lastRun = 'unchecked';
 		this.#running = true;
 		this.#changed = false;
 		this.#changedDueMs = Number.POSITIVE_INFINITY;
 		this.#retryDueMs = Number.POSITIVE_INFINITY;
-		return [...paths].toSorted();
+		return [...this.#attempted].toSorted();
 	}
 
 	/** Records the result of the current run, and schedules a retry if it failed. */
@@ -181,7 +177,6 @@ export class HookSchedule {
 			this.#lastSuccess = this.#lastAttempt ?? this.#lastSuccess;
 			this.#lastAttempt = undefined;
 			this.#attempted.clear();
-			if (this.#request === 'started') this.#request = 'none';
 			this.#failures = 0;
 			this.#retryDueMs = Number.POSITIVE_INFINITY;
 			return;

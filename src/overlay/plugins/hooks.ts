@@ -23,8 +23,8 @@ import {
 import {REPLACEMENT_WAIT_MS} from './hook-scan.ts';
 import {
 	decodePath,
-	diffStamps,
 	filterStamps,
+	hasSameContent,
 	HookSchedule,
 	type HookState,
 	type FileStamps,
@@ -232,6 +232,8 @@ interface HookStatus {
 /** Runs one hook according to its schedule and records the results. */
 class Hook {
 	readonly name: string;
+	/** Why the hook's present file is invalid. Each run then fails, because the script would run with outdated settings. */
+	loadProblem: string | undefined;
 	readonly #options: HookOptions;
 	readonly #schedule: HookSchedule;
 	#file: PluginFile;
@@ -298,11 +300,12 @@ class Hook {
 
 	/** Switches to a new version of the hook. A run in progress is not interrupted. */
 	update(file: PluginFile, settings: HookSettings, nowMs: number): void {
+		this.loadProblem = undefined;
 		this.#file = file;
 		this.#settings = settings;
 		this.#matches = compileGlobs(settings.patterns);
 		this.#schedule.delayMs = settings.delayMs;
-		this.#schedule.reconfigure(stamps => filterStamps(stamps, this.#matches), nowMs);
+		this.#schedule.reconfigure(this.#matches, nowMs);
 		this.#configureTurn();
 	}
 
@@ -310,7 +313,7 @@ class Hook {
 	recordScan(stamps: FileStamps, nowMs: number): void {
 		const {state: before, lastScan} = this.#schedule;
 		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
-		if (this.#turn !== undefined && diffStamps(lastScan, this.#schedule.lastScan).length > 0)
+		if (this.#turn !== undefined && !hasSameContent(lastScan, this.#schedule.lastScan))
 			this.#turn.forgetFailures();
 		if (this.#schedule.state !== before) this.#options.changed();
 		if (this.#schedule.hasChanges) return;
@@ -445,6 +448,7 @@ class Hook {
 	async #verifyAndRun(paths: readonly BytePath[]): Promise<HookResult> {
 		const {limitMs} = this.#settings;
 		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
+		if (this.loadProblem !== undefined) return notStarted(this.loadProblem);
 		if (this.#turn !== undefined) await this.#save(true);
 		const trusted = await verifyBeforeStart(this.#file.file, limitMs);
 		if ('problem' in trusted) return notStarted(trusted.problem);
@@ -516,7 +520,7 @@ export class Hooks {
 		];
 	}
 
-	/** Lists the hooks of which no version is loaded, and which may be meant for files at or below a path. */
+	/** Lists the hooks that cannot run, and whose patterns may match files at or below a path. */
 	listUnusable(path: BytePath): readonly PluginProblem[] {
 		return this.#unusable.filter(({patterns}) =>
 			patterns.some(each => mayMatchWithin(each, decodePath(path))),
@@ -547,12 +551,10 @@ export class Hooks {
 			changed = true;
 		}
 		this.#unusable = await Promise.all(
-			[...this.problems, ...refused]
-				.filter(({name}) => !this.#hooks.has(name))
-				.map(async each => ({
-					...each,
-					patterns: await readIntendedPatterns(join(this.#options.directory, each.name)),
-				})),
+			[...this.problems, ...refused].map(async each => ({
+				...each,
+				patterns: await readIntendedPatterns(join(this.#options.directory, each.name)),
+			})),
 		);
 		return changed;
 	}
@@ -596,15 +598,15 @@ export class Hooks {
 		return {...none, refused: [...scan.files, ...scan.problems].map(({name}) => ({name, problem}))};
 	}
 
-	/** If a new version is invalid, the previous version stays loaded. */
+	/** A hook whose new version is invalid stays loaded, so that it keeps its pending changes and its part in a rollout. */
 	#load(file: PluginFile, nowMs: number): void {
 		const {name, stamp} = file;
 		const settings = parseHookSettings(file);
 		const before = this.#hooks.get(name);
 		if ('problem' in settings) {
 			this.#loadFailures.set(name, {stamp, problem: settings.problem});
-			const suffix = before === undefined ? '' : '; keeping the previous version';
-			this.#options.log(`hook ${name} failed to load: ${settings.problem}${suffix}`);
+			if (before !== undefined) before.loadProblem = settings.problem;
+			this.#options.log(`hook ${name} failed to load: ${settings.problem}`);
 			return;
 		}
 		this.#loadFailures.delete(name);

@@ -158,4 +158,18 @@ for (const [cause, header, mode, folderMode, failing] of [
 			[...failing],
 		);
 		t.is(plugins.getHookTurn({from: NODE_A, hook: 'h'}) === null, failing.length > 0, 'its state is unknown');
+		const run = (hook: string) => plugins.getHookResults({id: hook, run: {hook, isForced: false}});
+		t.true(
+			await pollUntil(() => run('h').isComplete && run('other').isComplete, {
+				intervalMs: 1,
+				timeoutMs: 10_000,
+			}),
+		);
+		t.is(run('h').results.length, Math.min(1, failing.length), 'a run on demand fails');
+		t.is(
+			run('other').results.length,
+			folderMode === 0o777 ? 1 : 0,
+			'another hook fails only with its folder',
+		);
+		t.is(run('other').warning, undefined);
 	});

@@ -157,27 +157,29 @@ test('keeps a change made during a failing run, and does not wait for the backof
 	t.is(schedule.beginRun(1e9), undefined);
 });
 
-test('runs for a revert that follows a failed run', t => {
+test('passes a reverted path to each run that follows a failed run, until one succeeds', t => {
 	const schedule = new HookSchedule(0, A1);
 	schedule.recordScan(A2, 0);
 	schedule.beginRun(0);
 	schedule.endRun(false, 1);
 	schedule.recordScan(A1, 2);
 	t.deepEqual(schedule.beginRun(2), ['a']);
-	schedule.endRun(true, 3);
+	schedule.endRun(false, 3);
+	t.deepEqual(schedule.beginRun(1e6), ['a']);
+	schedule.endRun(true, 1e6);
 	t.is(schedule.beginRun(1e9), undefined);
 });
 
 test('retries immediately after the hook changes, and ignores files that no longer match', t => {
 	const schedule = new HookSchedule(1000, A2B);
-	schedule.reconfigure(stamps => new Map([...stamps].filter(([path]) => path === 'a')), 0);
+	schedule.reconfigure(path => path === 'a', 0);
 	schedule.recordScan(A2, 0);
 	t.is(schedule.beginRun(1e9), undefined);
-	schedule.recordScan(A1, 0);
+	schedule.recordScan(files({a: '1', c: '1'}), 0);
 	schedule.beginRun(1000);
 	schedule.endRun(false, 1000);
 	t.is(schedule.beginRun(1001), undefined);
-	schedule.reconfigure(stamps => stamps, 1001);
+	schedule.reconfigure(path => path === 'a', 1001);
 	t.deepEqual(schedule.beginRun(1001), ['a']);
 	schedule.endRun(true, 1002);
 	t.is(schedule.beginRun(1e9), undefined);

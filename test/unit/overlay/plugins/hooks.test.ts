@@ -16,7 +16,7 @@ import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {pollUntil} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
-import {NODE_A} from '../../../support/http-node.ts';
+import {NODE_A, NODE_B} from '../../../support/http-node.ts';
 import {pathMap} from '../../../support/path-map.ts';
 
 const file = (head: string): PluginFile => ({
@@ -72,7 +72,7 @@ const createFolder = (
 	return {outer, inner, writeHook};
 };
 
-test('loads, replaces and unloads hooks, keeps the last valid version, and refuses writable folders', async t => {
+test('loads, replaces and unloads hooks, fails the runs of an invalid version, and refuses writable folders', async t => {
 	const {outer, inner, writeHook} = createFolder(t);
 	const logged: string[] = [];
 	const hooks = new Hooks({
@@ -100,10 +100,15 @@ test('loads, replaces and unloads hooks, keeps the last valid version, and refus
 	writeHook('a', '# hekafs-delay: never\n# hekafs-paths: x/*');
 	t.true(await hooks.reload(0));
 	t.deepEqual(hooks.patterns, ['x/*', 'y']);
-	t.regex(logged.at(-1)!, /hook a failed to load: .*; keeping the previous version/);
+	t.regex(logged.at(-1)!, /hook a failed to load: hekafs-delay/);
+	t.like(hooks.listUnusable(assumeBytePath('x')), [{name: 'c'}, {name: 'a'}]);
+	const result = hooks.all[0]!.requestRun(false, 0);
+	hooks.recordScan(new Map(), 0);
+	t.regex((await result)!.problem!, /^hekafs-delay: 'never'/);
 	writeHook('a', '# hekafs-paths: z  ');
 	t.true(await hooks.reload(0));
 	t.deepEqual(hooks.patterns, ['z', 'y']);
+	t.is(hooks.all[0]!.loadProblem, undefined);
 	t.deepEqual(
 		hooks.all.map(({status}) => status.state),
 		['ready', 'ready'],
@@ -232,6 +237,33 @@ test('after a restart, an unfinished run stops the rollout and is repeated', asy
 	first.stop();
 	t.like(await result, {problem: 'the hook was stopped'});
 	t.like((await start()).all[0]!.status, {state: 'waiting', stoppedBy: [NODE_A]});
+});
+
+test('only a change of content clears the failure of a node that does not respond', async t => {
+	const {outer, inner, writeHook} = createFolder(t);
+	writeHook('a', '# hekafs-paths: f\n# hekafs-parallel: 1');
+	const hooks = new Hooks({
+		directory: inner,
+		stateStore: new HookStateStore(join(outer, 'memory')),
+		root: '/',
+		changed: () => undefined,
+		log: () => undefined,
+		peers: {
+			self: NODE_A,
+			tasks: new TaskRunner(new FakeClock(), () => undefined),
+			list: () => [{uuid: NODE_B}],
+			canRun: () => true,
+			ask: async () => Promise.resolve(null),
+		},
+	});
+	await hooks.reload(0);
+	const turn = hooks.all[0]!.turn!;
+	hooks.recordScan(pathMap([['f', '1 10 644 0 0 bad=']]), 0);
+	turn.respond(NODE_B, {activeMs: 0, hasFailed: true, ticket: 0});
+	hooks.recordScan(pathMap([['f', '1 20 644 0 0 bad=']]), 0);
+	t.deepEqual(turn.stoppedBy, [NODE_B]);
+	hooks.recordScan(pathMap([['f', '1 30 644 0 0 good=']]), 0);
+	t.deepEqual(turn.stoppedBy, []);
 });
 
 test('persists hook state, and treats a missing or corrupt file as empty', async t => {
