@@ -1,7 +1,7 @@
 #!/bin/bash
 # smoke-ansible.sh DEB: creates a cluster of three hosts with the playbook in examples/ansible, then reruns it,
-# deploys a directory, retires a server, removes and rejoins a host, rotates the keys and upgrades. The hosts boot
-# systemd on an overlay of this machine's root, and Ansible reaches them with nsenter instead of ssh.
+# deploys a directory, runs a hook, retires a server, removes and rejoins a host, rotates the keys and upgrades. The hosts
+# boot systemd on an overlay of this machine's root, and Ansible reaches them with nsenter instead of ssh.
 set -eu
 here=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")" && pwd)
 
@@ -82,6 +82,11 @@ deploy "removals in the root are previewed" --check -e 'hekafs_deploy_dest=/etc/
 must "h2 has a hook that is slow on a bad release" h2 'mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d/hooks.d &&
 	printf "#!/bin/sh\n# hekafs-paths: proxy/*\n! grep bad /etc/hekafs/proxy/routes || sleep 30\n" >.slow && chmod 755 .slow && mv .slow slow &&
 	timeout 60 sh -c "until hfs_config plugins | grep -E \"^slow +ready +1\"; do sleep 0.2; done"'
+play "the hook runs again on all nodes" first.deb three run-hook.yml -e hekafs_hook=slow
+play "the hook runs again on h2" first.deb three run-hook.yml -e 'hekafs_hook=slow hekafs_hook_node=h2 hekafs_hook_force=true hekafs_hook_timeout=2m'
+must "h2 has run it once for each" h2 'hfs_config plugins | grep -E "^slow +ready +3 "'
+expected=2 play "a node without the hook is an error" first.deb three run-hook.yml -e 'hekafs_hook=slow hekafs_hook_node=h3'
+printed "the error names the hook" 1 '^fatal.*the hook slow has not run'
 echo bad-route >"$work/proxy/routes"
 expected=2 deploy "a bad release times out" -e 'hekafs_deploy_rollback_on_failure=true hekafs_deploy_timeout=3s'
 printed "the error names the rollback" 1 '^fatal.*the change was rolled back'

@@ -7,7 +7,7 @@ const PLAY_LIMIT_MS = 2_400_000;
 
 soakTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'systemd', 'ansible'],
-	'the playbook creates a cluster, is idempotent, deploys a directory, rejoins a removed server, rotates keys and upgrades',
+	'the playbook creates a cluster, is idempotent, deploys a directory, runs a hook, rejoins a removed server, rotates keys and upgrades',
 	async t => {
 		const played = await runCommand([], [scriptPath('smoke-ansible.sh'), await buildPackage()], {
 			timeoutMs: PLAY_LIMIT_MS,

@@ -60,3 +60,19 @@ argument_specs:
       hekafs_deploy_message:
         type: str
         description: The description of the change in hfs_config log.
+  run-hook:
+    short_description: Runs a hook again, and fails unless it succeeds
+    options:
+      hekafs_hook:
+        type: str
+        required: true
+        description: The name of the hook.
+      hekafs_hook_node:
+        type: str
+        description: The node on which to run it, as hfs_config status names it. The default is all nodes.
+      hekafs_hook_force:
+        type: bool
+        description: Run it even if a failure on another node has stopped its rollout.
+      hekafs_hook_timeout:
+        type: str
+        description: How long to wait, such as 5m. The default is 90s.
