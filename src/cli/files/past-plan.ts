@@ -40,7 +40,7 @@ const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): Dige
 
 /**
  * Plans a restore. The ancestors of the path are created if necessary, and otherwise left alone.
- * @returns `scan` is the current state, including the ancestors.
+ * @returns `scan` and `pastScan` are the current and the past state, including the ancestors.
  * @throws HekafsError HEKAFS_REFUSED if a file cannot be read, an ancestor is no longer a directory, or the path
  *   exists neither now nor then.
  */
@@ -48,7 +48,7 @@ export const planPastRestore = async (
 	files: PastFiles,
 	report: StatusReport,
 	context: CommandContext,
-): Promise<PastPlan & {readonly scan: TreeScan}> => {
+): Promise<PastPlan & {readonly scan: TreeScan; readonly pastScan: TreeScan}> => {
 	const {path: top, directory} = files;
 	const [{signal}, tree] = [context, await proveTree(context, report.mountpoint)];
 	const [allPast, allCurrent] = [await scanTree(directory, {signal}), await scanTree(tree, {signal, top})];
@@ -97,7 +97,14 @@ export const planPastRestore = async (
 			)
 			.map(describeInexactPath),
 	];
-	return {changes: planRestore(past, current, true).changes, past, current, inexact, scan: allCurrent};
+	return {
+		changes: planRestore(past, current, true).changes,
+		past,
+		current,
+		inexact,
+		scan: allCurrent,
+		pastScan: allPast,
+	};
 };
 
 /** Formats an action as one line. */

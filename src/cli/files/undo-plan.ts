@@ -1,6 +1,7 @@
 /** Plans the reversal of one transaction, which leaves all other paths alone. */
 import {mkdirSync} from 'node:fs';
 import {join} from 'node:path';
+import {isDeepStrictEqual} from 'node:util';
 import {parseNodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
@@ -70,10 +71,14 @@ const isSameIn = (path: BytePath, trees: readonly [ScannedTree, ScannedTree]): b
 	}
 };
 
-/** Whether a directory may admit users that another one does not. */
+/** The bits that let group and others list and search a directory. */
+const PUBLIC_DIRECTORY = 0o055;
+
+/** Whether a directory may show its entries to users to which another one does not. */
 const isWider = (one: ScannedFile | undefined, other: ScannedFile | undefined): boolean =>
 	one?.kind === 'directory' &&
 	other?.kind === 'directory' &&
+	(other.mode & PUBLIC_DIRECTORY) !== PUBLIC_DIRECTORY &&
 	((one.mode & ~other.mode & 0o077) !== 0 || one.uid !== other.uid || one.gid !== other.gid);
 
 /** Returns a test for the entries that are no part of a deployment, which its reversal neither removes nor counts as conflicts. */
@@ -88,21 +93,30 @@ const compileIsForeign = async (
 		[path, ...listAncestors(path)].some(each => !isWithin(top, each) && isUnmanaged(each));
 };
 
+/** Whether an entry has been created or written since an earlier scan. */
+const isWrittenSince = (before: ScannedFile | undefined, now: ScannedFile): boolean =>
+	before?.kind !== now.kind || (now.kind !== 'directory' && !isDeepStrictEqual(before.mtime, now.mtime));
+
 /**
  * Omits from a reversal the conflicting paths, the directories that would not be empty, and the entries that would have
  * no directory. No entry ends up in a directory that is more open than the one that has protected it.
- * @param current Includes the entries of the directories to remove.
+ * @param current Includes the entries of the directories to remove, and of those that the reversal opens.
+ * @param past The state before the transaction, also of the paths that it has not changed.
+ * @param isConflict Whether a path of the reversal has changed since. Undefined discards all later changes.
  * @param isForeign Selects the entries that keep their directories without being a conflict.
  */
 const omitConflicts = (
 	all: readonly RestoreAction[],
 	{current, past}: {readonly current: TreeScan; readonly past: TreeScan},
-	isConflict: (path: BytePath) => boolean,
+	isConflict: ((path: BytePath) => boolean) | undefined,
 	isForeign: (path: BytePath) => boolean,
 ): {readonly changes: readonly RestoreAction[]; readonly left: readonly BytePath[]} => {
 	const paths = new Set(all.map(({path}) => path));
-	const left = new Set([...paths].filter(isConflict));
-	for (const directory of [...left].flatMap(listAncestors))
+	const isLater = (path: BytePath): boolean =>
+		!paths.has(path) && isWrittenSince(past.get(path), current.get(path)!) && !isForeign(path);
+	const left = new Set(isConflict && [...paths].filter(isConflict));
+	const later = isConflict === undefined ? [] : [...current.keys()].filter(isLater);
+	for (const directory of [...left, ...later].flatMap(listAncestors))
 		if (paths.has(directory) && isWider(past.get(directory), current.get(directory))) left.add(directory);
 	const removed = new Set(
 		all.flatMap(({what, path}) => (what === 'remove' && !left.has(path) ? [path] : [])),
@@ -113,11 +127,14 @@ const omitConflicts = (
 			(isForeign(path) && !past.has(directory) ? kept : left).add(directory);
 	const directories = new Set([...current].flatMap(([path, {kind}]) => (kind === 'directory' ? [path] : [])));
 	const isExposing = (directory: BytePath): boolean =>
-		left.has(directory) && isWider(current.get(directory), past.get(directory));
+		(left.has(directory) || !paths.has(directory)) && isWider(current.get(directory), past.get(directory));
 	// A plan creates a directory before its entries.
-	for (const {path, kind} of all.filter(({what}) => what !== 'remove'))
-		if (!directories.has(getParentPath(path)) || listAncestors(path).some(isExposing)) left.add(path);
+	for (const {path, kind} of all.filter(({what}) => what !== 'remove')) {
+		const exposing = listAncestors(path).filter(isExposing);
+		if (!directories.has(getParentPath(path)) || exposing.length > 0)
+			for (const each of [...exposing, path]) left.add(each);
 		else if (kind === 'directory' && !left.has(path)) directories.add(path);
+	}
 	return {changes: all.filter(({path}) => !left.has(path) && !kept.has(path)), left: [...left].sort()};
 };
 
@@ -223,7 +240,10 @@ export const prepareRollback = async (
 		const scanned = new Set([...paths].flatMap(path => [path, ...listAncestors(path)]));
 		const isNew = (directory: BytePath): boolean =>
 			paths.has(directory) && proposed.get(directory)?.kind !== 'directory';
-		const includes = (path: BytePath): boolean => scanned.has(path) || isNew(getParentPath(path));
+		const isOpened = (directory: BytePath): boolean =>
+			isWider(proposed.get(directory), proposal.proposed.get(directory));
+		const includes = (path: BytePath): boolean =>
+			scanned.has(path) || isNew(getParentPath(path)) || listAncestors(path).some(isOpened);
 		const current = await scanTree(root, {signal, includes});
 		const known = [
 			{root: proposal.source, entries: await scanTree(proposal.source, {signal, includes})},
@@ -231,12 +251,13 @@ export const prepareRollback = async (
 		];
 		const {changes, left} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
-			{current, past: proposed},
+			{current, past: proposal.current},
 			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}])),
 			await compileIsForeign(proposal, current),
 		);
 		return {
 			top: proposal.top,
+			exclude: proposal.exclude,
 			changes,
 			left,
 			source,
@@ -265,14 +286,14 @@ export const planUndo = async (
 	const path = top === undefined ? note.top || '.' : pathToBytes(top).toString();
 	const files = await fetchPastFiles(context, {path, at: {timeMs: note.beforeMs}});
 	try {
-		const {changes: all, past, scan, inexact} = await planPastRestore(files, report, context);
+		const {changes: all, past, scan, pastScan, inexact} = await planPastRestore(files, report, context);
 		const own = all.filter(change => logged.has(displayPath(change.path)));
 		const paths = new Set(own.map(change => change.path));
 		const parents = new Set([...paths].flatMap(listAncestors));
 		const isForeign = await compileIsForeign({...note, top: toBytePath(Buffer.from(note.top))}, scan);
 		const isNeeded = ({what, path}: RestoreAction): boolean =>
 			paths.has(path) ||
-			(what === 'make' && parents.has(path)) ||
+			(parents.has(path) && (what === 'make' || isWider(scan.get(path), past.get(path)))) ||
 			(what === 'remove' &&
 				!isForeign(path) &&
 				listAncestors(path).some(each => paths.has(each) && past.get(each)?.kind !== 'directory'));
@@ -282,8 +303,8 @@ export const planUndo = async (
 		);
 		const {changes, left} = omitConflicts(
 			force ? all.filter(isNeeded) : own,
-			{current: scan, past},
-			each => changed.has(each),
+			{current: scan, past: new Map([...pastScan, ...past])},
+			force ? undefined : each => changed.has(each),
 			isForeign,
 		);
 		if (changes.length === 0 && left.length > 0)
@@ -309,6 +330,8 @@ export const planUndo = async (
 		);
 		return {
 			top: files.path,
+			// The patterns are relative to the transaction's path.
+			exclude: top === undefined ? note.exclude : undefined,
 			changes,
 			left,
 			source: files.directory,

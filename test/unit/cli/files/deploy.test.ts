@@ -48,7 +48,7 @@ const start = async (t: ExecutionContext) => {
 	const createNote = (id: number) => ({
 		id: String(id),
 		verb: 'apply',
-		top: 'p',
+		top: commits[id - 1]!.request.top,
 		author: '',
 		message: '',
 		changes: commits[id - 1]!.request.changes.length,
@@ -81,6 +81,8 @@ const start = async (t: ExecutionContext) => {
 					if (what === 'remove') fs.rmSync(join(root, path), {recursive: true});
 				for (const {what, path} of request.changes)
 					if (what === 'write') fs.cpSync(join(request.source, path), join(root, path), {recursive: true});
+					else if (what === 'adjust')
+						fs.chmodSync(join(root, path), fs.statSync(join(request.source, path)).mode);
 				commits.push({request, before, after: readTree(root)});
 				await stub.onCommit();
 				line(JSON.stringify({note: createNote(commits.length)}));
@@ -148,6 +150,8 @@ const start = async (t: ExecutionContext) => {
 	};
 	return {sh, hfs, stub, commits, list: () => sh('cd mnt/p; grep -r . | LC_ALL=C sort')};
 };
+
+type Deployer = Awaited<ReturnType<typeof start>>;
 
 test('--wait fails until the hooks have succeeded on the present content, without a rollback', async t => {
 	const {sh, hfs, stub, commits} = await start(t);
@@ -257,6 +261,67 @@ test('undo restores no file into a directory that has become more open', async t
 	t.is(sh('ls mnt/p/e'), '');
 });
 
+/** Deploys, and runs a script before the reversal. @returns The reversal's output. */
+const REVERSALS = {
+	undo: async ({sh, hfs}: Deployer, script: string, isPartial: boolean): Promise<string> => {
+		await hfs(APPLY, 0);
+		sh(script);
+		return hfs('undo 1 --yes', isPartial ? 3 : 0);
+	},
+	'a rollback': async ({sh, hfs, stub}: Deployer, script: string): Promise<string> => {
+		stub.getResult = id => {
+			if (id !== '1') return 'ok';
+			sh(script);
+			return 'failed';
+		};
+		return hfs(`${APPLY} --rollback-on-failure`, 1);
+	},
+};
+
+for (const [name, revert] of Object.entries(REVERSALS)) {
+	test(`${name} restores no file into a private directory that was opened later`, async t => {
+		const deployer = await start(t);
+		const {sh, hfs, list} = deployer;
+		sh('mkdir -m 700 src/e mnt/p/e; echo secret >mnt/p/e/f; echo new >src/a');
+		const output = await revert(deployer, 'chmod 755 mnt/p/e', true);
+		t.regex(output, /skipping p\/e: [^]*skipping p\/e\/f: /);
+		t.notRegex(output, /secret/);
+		t.is(list(), BEFORE);
+		t.notRegex(await hfs('undo 1 --yes --force', 0), /secret/);
+		t.is(sh('stat -c %a mnt/p/e; cat mnt/p/e/f'), '700\nsecret\n');
+	});
+
+	for (const [change, script, mode] of [
+		['a new file', 'echo secret >mnt/p/e/sub/key', '700'],
+		['a new content', 'echo secret >mnt/p/e/sub/f', '700'],
+		['no change', 'true', '755'],
+	] as const)
+		test(`after ${change} in a directory that the deployment has closed, ${name} leaves it with mode ${mode}`, async t => {
+			const deployer = await start(t);
+			const {sh} = deployer;
+			sh('mkdir -m 755 src/e src/e/sub; touch -d @1 src/e/sub/f; cp -a src/e mnt/p');
+			sh('echo "/e 0600\n/e/sub 0644" >src/.hekafs-access');
+			await revert(deployer, script, mode === '700');
+			t.is(sh('stat -c %a mnt/p/e'), `${mode}\n`);
+		});
+
+	test(`${name} is not stopped by a later change of a public directory's mode`, async t => {
+		const deployer = await start(t);
+		deployer.sh(`chmod 755 mnt/p; ${RELEASE}`);
+		await revert(deployer, 'chmod 775 mnt/p', false);
+		t.is(deployer.list(), BEFORE);
+	});
+}
+
+test('undo restores no file below a private parent of PATH that was opened later', async t => {
+	const {sh, hfs} = await start(t);
+	sh('chmod 700 mnt/p; mkdir mnt/p/sub; echo secret >mnt/p/sub/a');
+	await hfs('apply src p/sub --yes --owner', 0);
+	sh('chmod 755 mnt/p');
+	t.regex(await hfs('undo 1 --yes --force', 3), /skipping p: [^]*skipping p\/sub\/a: /);
+	t.is(sh('cat mnt/p/sub/a'), 'old\n');
+});
+
 test('undo --force leaves .git alone', async t => {
 	const {sh, hfs, list} = await start(t);
 	sh(RELEASE);
@@ -268,12 +333,13 @@ test('undo --force leaves .git alone', async t => {
 
 for (const undo of ['undo 1 --yes', 'undo 1 --yes --force'])
 	test(`${undo} leaves the paths alone that the deployment has excluded`, async t => {
-		const {sh, hfs, list} = await start(t);
+		const {sh, hfs, list, commits} = await start(t);
 		sh(RELEASE);
 		await hfs(`${APPLY} --exclude *.pid --exclude /d/run/`, 0);
 		sh('cd mnt/p/d; mkdir run; echo 1 | tee a.pid >run/state');
 		await hfs(undo, 0);
 		t.is(list(), 'a:old\nb:old\nc:old\nd/a.pid:1\nd/run/state:1\ngone:old\n');
+		t.deepEqual(commits[1]!.request.exclude, ['*.pid', '/d/run/'], 'the reversal can be undone likewise');
 	});
 
 test('apply refuses more exclusions than the journal can record', async t => {
@@ -282,7 +348,7 @@ test('apply refuses more exclusions than the journal can record', async t => {
 });
 
 test('excluded files and those outside PATH are no conflicts for a rollback', async t => {
-	const {sh, hfs, stub} = await start(t);
+	const {sh, hfs, stub, commits} = await start(t);
 	stub.getResult = id => {
 		if (id !== '1') return 'ok';
 		sh('touch mnt/teams/a/x.status mnt/teams/b');
@@ -291,6 +357,7 @@ test('excluded files and those outside PATH are no conflicts for a rollback', as
 	const output = await hfs('apply src teams/a --yes --owner --exclude *.status --rollback-on-failure', 1);
 	t.regex(output, /the change was rolled back\n/);
 	t.is(sh('find mnt/teams -type f | sort'), 'mnt/teams/a/x.status\nmnt/teams/b\n');
+	t.deepEqual(commits[1]!.request.exclude, ['*.status'], 'the rollback can be undone likewise');
 });
 
 test('edit keeps the copies if the editor returns at once', async t => {
