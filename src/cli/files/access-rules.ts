@@ -1,7 +1,11 @@
 /** Reads the `.hekafs-access` files of a source, which declare owners and modes (docs/reference/HISTORY.md). */
 import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
-import {compileExclusions, type IsExcluded} from '../../store/transaction/exclusions.ts';
+import {
+	compileExclusions,
+	hasUnmatchableComponent,
+	type IsExcluded,
+} from '../../store/transaction/exclusions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {
 	type BytePath,
@@ -35,7 +39,7 @@ const parseRule = async (top: BytePath, line: string): Promise<AccessRule | stri
 	const [pattern = '', mode, user = '-', group = '-', ...rest] = line.split(/\s+/);
 	if (mode === undefined || rest.length > 0) return 'expected PATTERN MODE [USER [GROUP]]';
 	// Such a pattern would match nothing, and leave a key readable.
-	if (/^!|[{}]|\/\/|^\/$|(^|\/)\.\.?(\/|$)|\\$|\[[^\]]*$/.test(pattern))
+	if (/^!|[{}]|\\$|\[[^\]]*$/.test(pattern) || hasUnmatchableComponent(pattern))
 		return 'the pattern is incomplete, or has a negation, braces, or an empty, . or .. component';
 	if (!/^(-|0?[0-7]{3})$/.test(mode)) return 'the mode is not - or an octal number from 000 to 0777';
 	const uid = user === '-' ? undefined : resolveId('passwd', user);

@@ -10,7 +10,7 @@ import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.t
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {FRAME_MAX_BYTES} from '../../store/journal/format.ts';
 import {displayPath} from '../../store/journal/log.ts';
-import {compileExclusions} from '../../store/transaction/exclusions.ts';
+import {compileExclusions, hasUnmatchableComponent} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, HekafsError} from '../../system/errors.ts';
 import {isWithin, toBytePath} from '../../system/util/byte-path.ts';
@@ -117,6 +117,16 @@ const review = async (
 	return deploy(context, report, proposal, verb, flags);
 };
 
+/** `--delete` would remove the files that such a pattern was meant to protect. */
+const requireMatchable = (patterns: readonly string[], root: string): void => {
+	const pattern = patterns.find(each => hasUnmatchableComponent(each) || each.startsWith(`${root}/`));
+	if (pattern !== undefined)
+		throw new HekafsError('HEKAFS_USAGE', `--exclude ${quoteWord(pattern)} would match nothing`, {
+			remedy:
+				'Nothing was changed. Patterns are relative to PATH, as in a .gitignore: /status is PATH/status.',
+		});
+};
+
 const apply = async (
 	context: CommandContext,
 	source: string,
@@ -126,6 +136,7 @@ const apply = async (
 	const {signal} = context;
 	const report = await requireWritable(context, 'apply', flags.dryRun);
 	const root = report.mountpoint;
+	requireMatchable(flags.exclude ?? [], root);
 	const top = toBytePath(Buffer.from(toRootRelativePath(await resolvePathArgument(context, given), root)));
 	const isDirectory = source !== '-' && statSync(source, {throwIfNoEntry: false})?.isDirectory() === true;
 	const takesAccess = flags.perms === true || flags.owner === true;

@@ -6,6 +6,10 @@ export type IsExcluded = (path: BytePath, isDirectory: boolean) => boolean;
 
 export const NOTHING_EXCLUDED: IsExcluded = () => false;
 
+/** Whether a pattern has an empty, `.` or `..` component, and so matches no path. tar(1) accepts such patterns. */
+export const hasUnmatchableComponent = (pattern: string): boolean =>
+	/\/\/|^\/$|(^!?|\/)\.\.?(\/|$)/.test(pattern);
+
 /**
  * Compiles patterns as if they were the lines of a `.gitignore` in `top`.
  * @see gitignore(5)

@@ -342,6 +342,15 @@ for (const undo of ['undo 1 --yes', 'undo 1 --yes --force'])
 		t.deepEqual(commits[1]!.request.exclude, ['*.pid', '/d/run/'], 'the reversal can be undone likewise');
 	});
 
+test('apply refuses an exclusion that is not relative to PATH', async t => {
+	const {sh, hfs, list} = await start(t);
+	sh('rm src/gone');
+	for (const pattern of ['./gone', 'd/../gone', `${sh('pwd').trim()}/mnt/p/gone`])
+		t.regex(await hfs(`${APPLY} --exclude ${pattern}`, 2), /would match nothing/);
+	await hfs(`${APPLY} --exclude /gone --exclude ..x`, 0);
+	t.is(list(), BEFORE);
+});
+
 test('apply refuses more exclusions than the journal can record', async t => {
 	const {hfs} = await start(t);
 	t.regex(await hfs(`${APPLY} --exclude ${'x'.repeat(FRAME_MAX_BYTES)}`, 2), /--exclude exceed 32\.0 KiB/);
