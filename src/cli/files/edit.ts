@@ -13,6 +13,7 @@ import {
 	writeFileSync,
 } from 'node:fs';
 import {resolve} from 'node:path';
+import {isDeepStrictEqual} from 'node:util';
 import {scanTree, fullPath, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -136,16 +137,16 @@ const edit = async (
 		);
 	let isSaved = false as boolean;
 	let mayBeOpen = false as boolean;
-	const readStamps = (): string =>
-		paths
-			.map(path => statSync(locate(path), {throwIfNoEntry: false}))
-			.map(stats => `${stats?.ino} ${stats?.ctimeMs}`)
-			.join();
+	// The content counts too, because two writes within one tick of the kernel's clock have the same ctime.
+	const readStates = () =>
+		paths.map(locate).map(file => {
+			const stats = statSync(file, {throwIfNoEntry: false});
+			return stats && [stats.ino, stats.ctimeMs, readFileSync(file)];
+		});
 	const waitForEditor = async (): Promise<void> => {
-		const [stamps, startMs] = [readStamps(), realClock.now()];
+		const [states, startMs] = [readStates(), realClock.now()];
 		await runEditor(paths.map(locate));
-		if (realClock.now() - startMs >= EDITING_MIN_MS || readStamps() !== stamps || listEdited().length > 0)
-			return;
+		if (realClock.now() - startMs >= EDITING_MIN_MS || !isDeepStrictEqual(readStates(), states)) return;
 		mayBeOpen = true;
 		const problem = 'the editor has returned at once';
 		if (

@@ -1,5 +1,6 @@
 /** Runs `hfs_config apply`, `edit` and `undo` against a stub daemon that commits to a local directory. */
 import {type ChildProcess, execFile, execFileSync} from 'node:child_process';
+import {once} from 'node:events';
 import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -148,7 +149,15 @@ const start = async (t: ExecutionContext) => {
 		t.is(stub.child!.exitCode, exitCode, output);
 		return output;
 	};
-	return {sh, hfs, stub, commits, list: () => sh('cd mnt/p; grep -r . | LC_ALL=C sort')};
+	return {
+		sh,
+		hfs,
+		stub,
+		commits,
+		cwd,
+		socketPath: node.socketPath,
+		list: () => sh('cd mnt/p; grep -r . | LC_ALL=C sort'),
+	};
 };
 
 type Deployer = Awaited<ReturnType<typeof start>>;
@@ -375,4 +384,35 @@ test('edit keeps the copies if the editor returns at once', async t => {
 	t.notRegex(sh('ls'), /hekafs-edit/);
 	t.regex(await hfs('edit p/a', 1, {VISUAL: 'true'}), /your copies are in [^]*returned at once/);
 	t.is(sh('cat hekafs-edit-*/p/a'), 'old\n');
+});
+
+test('edit asks if the editor returns at once after a merge', async t => {
+	const {sh, list, cwd, socketPath} = await start(t);
+	sh('seq 9 >mnt/p/a');
+	// The first call edits the copy, and causes a conflict.
+	sh(`echo '[ -e edited ] || { touch edited; sed -i s/1/mine/ "$1"; sed -i s/9/theirs/ mnt/p/a; }' >editor`);
+	const child = execFile('script', ['-qec', '"$NODE" "$PROGRAM" --socket "$SOCKET" edit p/a', '/dev/null'], {
+		cwd,
+		env: {
+			...process.env,
+			TMPDIR: cwd,
+			VISUAL: 'sh editor',
+			NODE: process.execPath,
+			PROGRAM,
+			SOCKET: socketPath,
+		},
+		timeout: 50_000,
+		killSignal: 'SIGKILL',
+	});
+	const prompts = ['again? [y/N]', 'Then press Enter.'];
+	let output = '';
+	child.stdout!.on('data', (text: string) => {
+		output += text;
+		if (prompts.length === 0 || !output.includes(prompts[0]!)) return;
+		prompts.shift();
+		child.stdin!.write('y\n');
+	});
+	await once(child, 'close');
+	t.deepEqual([child.exitCode, prompts], [0, []], output);
+	t.regex(list(), /a:mine\na:theirs/);
 });
