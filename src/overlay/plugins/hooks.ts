@@ -53,6 +53,8 @@ interface SettingBounds {
 const DELAY: SettingBounds = {key: 'delay', min: 0, max: 3600, fallback: 1};
 const LIMIT: SettingBounds = {key: 'limit', min: 0.1, max: 3600, fallback: 60};
 
+const SETTING_KEYS = ['paths', DELAY.key, LIMIT.key, 'parallel'];
+
 const parseSeconds = (
 	text: string | undefined,
 	{key, min, max, fallback}: SettingBounds,
@@ -71,6 +73,12 @@ export const parseHookSettings = (file: PluginFile): HookSettings | {readonly pr
 	const patterns = parseCommandPatterns(file);
 	if ('problem' in patterns)
 		return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
+	// A misspelled hekafs-parallel would let all nodes restart at once.
+	const unknown = [...file.settings.keys()].find(key => !SETTING_KEYS.includes(key));
+	if (unknown !== undefined)
+		return {
+			problem: `hekafs-${unknown} is not one of ${SETTING_KEYS.map(key => `hekafs-${key}`).join(', ')}`,
+		};
 	const delay = parseSeconds(file.settings.get(DELAY.key), DELAY);
 	if (typeof delay === 'string') return {problem: delay};
 	const limit = parseSeconds(file.settings.get(LIMIT.key), LIMIT);

@@ -55,6 +55,7 @@ test('parses paths, delay and limit from the header and checks their bounds', t 
 			parseProblem(`# hekafs-paths: a\n# hekafs-parallel: ${value}`),
 			/is not a positive number of nodes/,
 		);
+	t.regex(parseProblem('# hekafs-paths: a\n# hekafs-paralel: 1'), /^hekafs-paralel is not one of .*parallel/);
 	t.regex(parseProblem('# hekafs-paths: a\n# hekafs-limit: 0'), /hekafs-limit: '0' is not a number/);
 });
 
