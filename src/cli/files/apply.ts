@@ -106,7 +106,7 @@ const review = async (
 	];
 	if (!context.json())
 		terminal.out(formatProposal(proposal, report.mountpoint, createPainter(terminal.outColours)));
-	printLeft(context, proposal.left);
+	printLeft(context, proposal);
 	await requireAccepted(context, report, proposal);
 	if (count === 0) printText(context, `Nothing to change in ${target}.\n`);
 	else if (flags.dryRun === true)

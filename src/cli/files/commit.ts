@@ -40,6 +40,8 @@ export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 
 	readonly current: TreeScan;
 	/** Of a reversal: the paths that it omits, because they conflict with later changes. */
 	readonly left?: readonly BytePath[];
+	/** The directories in `left` whose files the reversal would show to more users. */
+	readonly exposing?: readonly BytePath[];
 }
 
 /**

@@ -120,9 +120,16 @@ export const checkPresentContent = async (
 	wait ? {...NO_DEPLOYMENT, ...(await waitForHooks(context, report, {path, timeoutMs}))} : NO_DEPLOYMENT;
 
 /** Names the paths that a reversal skips, on standard error. */
-export const printLeft = ({terminal}: CommandContext, paths: readonly BytePath[] = []): void => {
-	for (const path of paths)
-		terminal.err(`hfs_config: skipping ${displayPath(path)}: it conflicts with a later change\n`);
+export const printLeft = (
+	{terminal}: CommandContext,
+	{left = [], exposing = []}: Pick<Proposal, 'left' | 'exposing'>,
+): void => {
+	for (const path of left) {
+		const cause = exposing.includes(path)
+			? 'more users could read its files; set its former owner and mode by hand'
+			: 'it conflicts with a later change';
+		terminal.err(`hfs_config: skipping ${displayPath(path)}: ${cause}\n`);
+	}
 };
 
 /** Commits a proposal, and prints how to undo it. Throws as `commitProposal`. */
@@ -212,7 +219,7 @@ export const deploy = async (
 		if (undo.left!.length > 0) await requireAccepted(context, report, undo);
 		const {note, conflicts} = await commitAndPrint(context, report, undo, 'undo', `rollback of ${id}`);
 		const left = [...undo.left!, ...conflicts];
-		printLeft(context, left);
+		printLeft(context, {...undo, left});
 		interruption = new AbortController();
 		const outcome = note && (await waitForHooks(interruptible(), report, {id: note.id, path, timeoutMs}));
 		return {

@@ -102,22 +102,24 @@ const isWrittenSince = (before: ScannedFile | undefined, now: ScannedFile): bool
  * no directory. No entry ends up in a directory that is more open than the one that has protected it.
  * @param current Includes the entries of the directories to remove, and of those that the reversal opens.
  * @param past The state before the transaction, also of the paths that it has not changed.
- * @param isConflict Whether a path of the reversal has changed since. Undefined discards all later changes.
  * @param isForeign Selects the entries that keep their directories without being a conflict.
  */
 const omitConflicts = (
 	all: readonly RestoreAction[],
 	{current, past}: {readonly current: TreeScan; readonly past: TreeScan},
-	isConflict: ((path: BytePath) => boolean) | undefined,
+	isConflict: (path: BytePath) => boolean,
 	isForeign: (path: BytePath) => boolean,
-): {readonly changes: readonly RestoreAction[]; readonly left: readonly BytePath[]} => {
+): Required<Pick<Proposal, 'changes' | 'left' | 'exposing'>> => {
 	const paths = new Set(all.map(({path}) => path));
 	const isLater = (path: BytePath): boolean =>
 		!paths.has(path) && isWrittenSince(past.get(path), current.get(path)!) && !isForeign(path);
-	const left = new Set(isConflict && [...paths].filter(isConflict));
-	const later = isConflict === undefined ? [] : [...current.keys()].filter(isLater);
-	for (const directory of [...left, ...later].flatMap(listAncestors))
-		if (paths.has(directory) && isWider(past.get(directory), current.get(directory))) left.add(directory);
+	const conflicts = [...paths].filter(isConflict);
+	const exposing = new Set(
+		[...conflicts, ...[...current.keys()].filter(isLater)]
+			.flatMap(listAncestors)
+			.filter(directory => paths.has(directory) && isWider(past.get(directory), current.get(directory))),
+	);
+	const left = new Set([...conflicts, ...exposing]);
 	const removed = new Set(
 		all.flatMap(({what, path}) => (what === 'remove' && !left.has(path) ? [path] : [])),
 	);
@@ -130,12 +132,16 @@ const omitConflicts = (
 		(left.has(directory) || !paths.has(directory)) && isWider(current.get(directory), past.get(directory));
 	// A plan creates a directory before its entries.
 	for (const {path, kind} of all.filter(({what}) => what !== 'remove')) {
-		const exposing = listAncestors(path).filter(isExposing);
-		if (!directories.has(getParentPath(path)) || exposing.length > 0)
-			for (const each of [...exposing, path]) left.add(each);
+		const opened = listAncestors(path).filter(isExposing);
+		for (const directory of opened) exposing.add(directory);
+		if (!directories.has(getParentPath(path)) || opened.length > 0) left.add(path);
 		else if (kind === 'directory' && !left.has(path)) directories.add(path);
 	}
-	return {changes: all.filter(({path}) => !left.has(path) && !kept.has(path)), left: [...left].sort()};
+	return {
+		changes: all.filter(({path}) => !left.has(path) && !kept.has(path)),
+		left: [...new Set([...left, ...exposing])].sort(),
+		exposing: [...exposing],
+	};
 };
 
 /** A hard link that a reversal omits must not be rewritten together with its former file. */
@@ -249,7 +255,7 @@ export const prepareRollback = async (
 			{root: proposal.source, entries: await scanTree(proposal.source, {signal, includes})},
 			{root: source, entries: proposed},
 		];
-		const {changes, left} = omitConflicts(
+		const {changes, left, exposing} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
 			{current, past: proposal.current},
 			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}])),
@@ -260,6 +266,7 @@ export const prepareRollback = async (
 			exclude: proposal.exclude,
 			changes,
 			left,
+			exposing,
 			source,
 			proposed: omitPaths(proposed, left),
 			current,
@@ -301,12 +308,20 @@ export const planUndo = async (
 		const changed = new Set(
 			force ? [] : await listChangedSince(context, {note, logged}, path, [...paths], current),
 		);
-		const {changes, left} = omitConflicts(
+		const {changes, left, exposing} = omitConflicts(
 			force ? all.filter(isNeeded) : own,
 			{current: scan, past: new Map([...pastScan, ...past])},
-			force ? undefined : each => changed.has(each),
+			each => changed.has(each),
 			isForeign,
 		);
+		if (changes.length === 0 && exposing.length > 0)
+			throw new HekafsError(
+				'HEKAFS_CONFLICT',
+				`reverting ${id} would show files in ${exposing.map(displayPath).join(', ')} to more users`,
+				{
+					remedy: `Nothing was changed. Set the former owner and mode by hand, and try again. See: hfs_config log ${quoteWord(displayPath(exposing[0]!))}`,
+				},
+			);
 		if (changes.length === 0 && left.length > 0)
 			throw await conflictError(
 				context,
@@ -334,6 +349,7 @@ export const planUndo = async (
 			exclude: top === undefined ? note.exclude : undefined,
 			changes,
 			left,
+			exposing,
 			source: files.directory,
 			proposed,
 			current: scan,

@@ -293,7 +293,7 @@ for (const [name, revert] of Object.entries(REVERSALS)) {
 		const {sh, hfs, list} = deployer;
 		sh('mkdir -m 700 src/e mnt/p/e; echo secret >mnt/p/e/f; echo new >src/a');
 		const output = await revert(deployer, 'chmod 755 mnt/p/e', true);
-		t.regex(output, /skipping p\/e: [^]*skipping p\/e\/f: /);
+		t.regex(output, /skipping p\/e: more users [^]*skipping p\/e\/f: /);
 		t.notRegex(output, /secret/);
 		t.is(list(), BEFORE);
 		t.notRegex(await hfs('undo 1 --yes --force', 0), /secret/);
@@ -311,6 +311,8 @@ for (const [name, revert] of Object.entries(REVERSALS)) {
 			sh('mkdir -m 755 src/e src/e/sub; touch -d @1 src/e/sub/f; cp -a src/e mnt/p');
 			sh('echo "/e 0600\n/e/sub 0644" >src/.hekafs-access');
 			await revert(deployer, script, mode === '700');
+			if (mode === '700')
+				t.regex(await deployer.hfs('undo 1 --yes --force', 6), /show files in p\/e to more/);
 			t.is(sh('stat -c %a mnt/p/e'), `${mode}\n`);
 		});
 
