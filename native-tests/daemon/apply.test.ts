@@ -330,13 +330,13 @@ nativeTest(NEEDS, 'edit preserves the work after a rejection and a conflict', as
 		/has a typo[^]*Edit again/,
 	);
 	t.regex(
-		await edit('y', 0, 'sed -i s/2/mine/ $1; sed -i s/5/theirs/ mnt/a', 'true'),
+		await edit('y', 0, 'sed -i s/2/mine/ $1; sed -i s/5/theirs/ mnt/a', 'sed -i s/3/merged/ $1'),
 		/a changed since[^]*Merge/,
 	);
 	t.regex(await sh(`VISUAL='sed -i "1i<<<<<<< yours"' hfs edit new/b`, 6), /still has conflict markers/);
 	await sh('rm -r hekafs-edit-*');
 	const declined = await edit('n', 6, 'echo typo >$1');
-	t.is(await sh('cat mnt/a mnt/new/b; stat -c %a mnt/a'), 'fixed\nmine\n3\n4\ntheirs\nb\n640\n');
+	t.is(await sh('cat mnt/a mnt/new/b; stat -c %a mnt/a'), 'fixed\nmine\nmerged\n4\ntheirs\nb\n640\n');
 	t.is(
 		await sh(`cat ${/your copies are in (\S+)/.exec(declined)![1]!}/a; stat -c %a hekafs-edit-*`),
 		'typo\n700\n',

@@ -114,8 +114,9 @@ export const confirmByTyping = async (
 		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
 			remedy: `${advice}, then run: ${command} --yes`,
 		});
-	if (typed.trim() !== word)
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${word}', got '${typed.trim()}'`, {
+	const answer = typed?.trim() ?? '';
+	if (answer !== word)
+		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${word}', got '${answer}'`, {
 			remedy: 'Nothing was changed.',
 		});
 };

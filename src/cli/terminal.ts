@@ -22,24 +22,27 @@ export interface Terminal {
 	readonly errIsTerminal: boolean;
 	/** The standard error stream, for cursor movement. Used only on a terminal. */
 	readonly errStream: NodeJS.WritableStream;
-	/** Prompts on standard error and reads a line. Resolves to undefined without a terminal. */
-	readonly ask: (question: string, signal: AbortSignal) => Promise<string | undefined>;
+	/**
+	 * Prompts on standard error and reads a line.
+	 * @returns Undefined without a terminal; null after Ctrl-C, Ctrl-D or the end of the input.
+	 */
+	readonly ask: (question: string, signal: AbortSignal) => Promise<string | null | undefined>;
 	/** Width of standard output in columns; 100 if it is not a terminal. */
 	readonly width: number;
 }
 
-const ask = async (question: string, signal: AbortSignal): Promise<string | undefined> => {
+const ask: Terminal['ask'] = async (question, signal) => {
 	if (!process.stderr.isTTY || !(process.stdin.isTTY || process.stdin.readableEnded)) return undefined;
 	// A command that has read an archive from standard input asks on the terminal of standard error.
 	const input = process.stdin.isTTY ? process.stdin : new ReadStream(openSync('/dev/stderr', 'r'));
 	const lines = createInterface({input, output: process.stderr});
 	try {
 		// Node rejects `question` after Ctrl-D, but never settles it if the input ends in another way.
-		const ended = once(lines, 'close').then(() => '');
+		const ended = once(lines, 'close').then(() => null);
 		return await Promise.race([ended, lines.question(question, {signal})]);
 	} catch (error) {
 		if (signal.aborted) throw error;
-		return '';
+		return null;
 	} finally {
 		lines.close();
 		if (input !== process.stdin) input.destroy();

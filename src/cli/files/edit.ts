@@ -149,12 +149,8 @@ const edit = async (
 		if (realClock.now() - startMs >= EDITING_MIN_MS || !isDeepStrictEqual(readStates(), states)) return;
 		mayBeOpen = true;
 		const problem = 'the editor has returned at once';
-		if (
-			(await terminal.ask(
-				`hfs_config: ${problem}. If it is still open, save the files. Then press Enter. `,
-				signal,
-			)) === undefined
-		)
+		const question = `hfs_config: ${problem}. If it is still open, save the files. Then press Enter. `;
+		if (typeof (await terminal.ask(question, signal)) !== 'string')
 			throw new HekafsError('HEKAFS_PROGRAM_FAILED', problem, {
 				remedy: "Nothing was changed. Set VISUAL to a command that waits, such as 'code --wait'.",
 			});

@@ -78,18 +78,18 @@ test('formats progress counts', t => {
 	t.is(formatProgressCount(3, 18, 1.6), '3 done, 15 pending, 2/s');
 });
 
-test('treats end of input at a prompt as an empty answer', t => {
+test('distinguishes the end of input at a prompt from an empty answer', t => {
 	const module = new URL('../../../src/cli/terminal.js', import.meta.url).href;
 	const code = `import {processTerminal} from '${module}';
 		process.stdin.isTTY = process.stderr.isTTY = true;
 		process.stderr.columns = 80;
 		console.log(JSON.stringify(await processTerminal().ask('Sure? ', new AbortController().signal)));`;
-	for (const input of ['\x04', '']) {
+	for (const [input, answer] of Object.entries({'\x04': 'null', '': 'null', '\n': '""'})) {
 		const {stdout, status} = spawnSync(process.execPath, ['--input-type=module', '-e', code], {
 			input,
 			encoding: 'utf8',
 		});
-		t.deepEqual({stdout, status}, {stdout: '""\n', status: 0});
+		t.deepEqual({stdout, status}, {stdout: `${answer}\n`, status: 0});
 	}
 });
 

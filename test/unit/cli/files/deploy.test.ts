@@ -388,33 +388,43 @@ test('edit keeps the copies if the editor returns at once', async t => {
 	t.is(sh('cat hekafs-edit-*/p/a'), 'old\n');
 });
 
-test('edit asks if the editor returns at once after a merge', async t => {
-	const {sh, list, cwd, socketPath} = await start(t);
-	sh('seq 9 >mnt/p/a');
-	// The first call edits the copy, and causes a conflict.
-	sh(`echo '[ -e edited ] || { touch edited; sed -i s/1/mine/ "$1"; sed -i s/9/theirs/ mnt/p/a; }' >editor`);
+/** Edits `p/a` on a terminal, and types each answer when its prompt has appeared. Returns the output. */
+const editOnTerminal = async (
+	t: ExecutionContext,
+	{cwd, socketPath}: Deployer,
+	editor: string,
+	exitCode: number,
+	...dialogue: Array<[prompt: string, keys: string]>
+): Promise<string> => {
 	const child = execFile('script', ['-qec', '"$NODE" "$PROGRAM" --socket "$SOCKET" edit p/a', '/dev/null'], {
 		cwd,
-		env: {
-			...process.env,
-			TMPDIR: cwd,
-			VISUAL: 'sh editor',
-			NODE: process.execPath,
-			PROGRAM,
-			SOCKET: socketPath,
-		},
+		env: {...process.env, TMPDIR: cwd, VISUAL: editor, NODE: process.execPath, PROGRAM, SOCKET: socketPath},
 		timeout: 50_000,
 		killSignal: 'SIGKILL',
 	});
-	const prompts = ['again? [y/N]', 'Then press Enter.'];
 	let output = '';
 	child.stdout!.on('data', (text: string) => {
 		output += text;
-		if (prompts.length === 0 || !output.includes(prompts[0]!)) return;
-		prompts.shift();
-		child.stdin!.write('y\n');
+		if (dialogue.length > 0 && output.includes(dialogue[0]![0])) child.stdin!.write(dialogue.shift()![1]);
 	});
 	await once(child, 'close');
-	t.deepEqual([child.exitCode, prompts], [0, []], output);
+	t.deepEqual([child.exitCode, dialogue], [exitCode, []], output);
+	return output;
+};
+
+test('edit asks if the editor returns at once after a merge', async t => {
+	const deployer = await start(t);
+	const {sh, list} = deployer;
+	sh('seq 9 >mnt/p/a');
+	// The first call edits the copy, and causes a conflict.
+	sh(`echo '[ -e edited ] || { touch edited; sed -i s/1/mine/ "$1"; sed -i s/9/theirs/ mnt/p/a; }' >editor`);
+	await editOnTerminal(t, deployer, 'sh editor', 0, ['again? [y/N]', 'y\n'], ['Then press Enter.', '\n']);
 	t.regex(list(), /a:mine\na:theirs/);
 });
+
+for (const [name, key] of Object.entries({'Ctrl-C': '\u0003', 'Ctrl-D': '\u0004'}))
+	test(`edit keeps the copies if ${name} ends the wait for an editor`, async t => {
+		const deployer = await start(t);
+		t.regex(await editOnTerminal(t, deployer, 'true', 1, ['Then press Enter.', key]), /your copies are in/);
+		t.is(deployer.sh('cat hekafs-edit-*/p/a'), 'old\n');
+	});
