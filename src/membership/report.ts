@@ -129,7 +129,7 @@ const hookSchema = z.object({
 	/** Runs since hekafsd started, by result. */
 	succeeded: count,
 	failed: count,
-	/** The last finished run. `exitCode` is null if the hook was killed. */
+	/** The last finished run. `exitCode` is null if the hook was killed or did not start. */
 	last: z.object({at: timeSchema, exitCode: count.nullable(), tookMs: count}).nullable(),
 	lastError: z.object({at: timeSchema, message: text(MAX_REASON_LENGTH)}).nullable(),
 	/** With `hekafs-parallel`: the nodes whose failure stops the rollout. */

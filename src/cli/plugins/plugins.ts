@@ -22,7 +22,7 @@ const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string
 		const [at, code, duration] =
 			last === null
 				? ['never', '', '']
-				: [last.at.slice(0, 19) + 'Z', String(last.exitCode ?? 'killed'), `${last.tookMs / 1000} s`];
+				: [last.at.slice(0, 19) + 'Z', String(last.exitCode ?? 'none'), `${last.tookMs / 1000} s`];
 		return [
 			name,
 			stateCell(state, paint),
