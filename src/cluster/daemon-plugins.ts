@@ -11,7 +11,7 @@ import {prepareValidatorUser} from '../overlay/plugins/validator-user.ts';
 import {DirectoryReader, type ProvedMirror, ProvedTree} from '../store/mirror/tree-reader.ts';
 import {BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
 import {ResolvedPath} from '../system/backing/beneath.ts';
-import {describeError} from '../system/errors.ts';
+import {describeError, HekafsError} from '../system/errors.ts';
 import {O} from '../system/posix/files.ts';
 import {
 	type BytePath,
@@ -36,9 +36,10 @@ import {times} from '../system/times.ts';
 import {limitDutyCycle, type Task} from '../system/util/tasks.ts';
 import {type Clock} from '../system/util/wait.ts';
 import {FolderWatcher} from '../overlay/plugins/folder-watcher.ts';
-import {ReplacementDetector, scanTree} from '../overlay/plugins/hook-scan.ts';
+import {type HookTree, ReplacementDetector, scanTree} from '../overlay/plugins/hook-scan.ts';
 import {HookTreeReader} from '../overlay/plugins/hook-tree.ts';
 import {HookStateStore, Hooks, HOOKS_FOLDER} from '../overlay/plugins/hooks.ts';
+import {LinkedHookFinder} from '../overlay/plugins/linked-hooks.ts';
 import {recordRejectedWrite, type RejectedWrite} from '../overlay/plugins/rejection-record.ts';
 import {RemovedFiles} from '../overlay/plugins/removed-files.ts';
 import {
@@ -123,6 +124,7 @@ class DaemonHooks {
 	readonly #options: DaemonHooksOptions;
 	readonly #hooks: Hooks;
 	readonly #reader = new HookTreeReader();
+	readonly #linkedHooks = new LinkedHookFinder(async () => this.#openTree(new HookTreeReader()));
 	readonly #replacements = new ReplacementDetector();
 	/** `HookTreeScan.linked` of the last scan. */
 	#linked: ReadonlySet<BytePath> = new Set();
@@ -219,13 +221,13 @@ class DaemonHooks {
 			this.commits.addRun(id, hooks, run.isForced, this.#options.node.ports.now());
 		}
 		if (isQuery === true && this.all.length > 0 && this.commits.addQuery(id, path ?? '')) this.#requestScan();
-		const {isComplete, results, pending} = this.commits.get(id) ?? {
+		const {results, pending, ...runs} = this.commits.get(id) ?? {
 			isComplete: this.#isLoaded && this.all.length === 0,
 			results: [],
 			pending: [],
 		};
-		const ofPath = path === undefined ? [] : this.#hooks.listUnusable(path);
-		const unusable = run === undefined ? ofPath : this.#listUnusableNamed(run.hook);
+		const found = run === undefined ? this.#findUnusable(id, path) : this.#listUnusableNamed(run.hook);
+		const [isComplete, unusable] = [runs.isComplete && found !== undefined, found ?? []];
 		const other = this.problems.find(({name}) => !unusable.some(each => each.name === name));
 		// The caller reads the results incrementally, so these must come last.
 		const failures = unusable.filter(({name}) => isComplete && !results.some(({hook}) => hook === name));
@@ -254,6 +256,24 @@ class DaemonHooks {
 	stop(): void {
 		this.#isStopped = true;
 		this.#stopLoop();
+	}
+
+	/** Returns the unusable hooks that are meant for files at or below a path; undefined while that is not known yet. */
+	#findUnusable(id: string, path: BytePath | undefined): Hooks['problems'] | undefined {
+		if (path === undefined) return [];
+		const named = this.#hooks.listUnusable(path);
+		const others = this.#hooks.listUnusable('').filter(hook => !named.includes(hook));
+		const linked = this.#linkedHooks.find(id, others, path);
+		return linked && [...named, ...linked];
+	}
+
+	/** @throws HekafsError HEKAFS_MOUNT_LOST if the mount may show stale files. */
+	async #openTree(reader: HookTreeReader): Promise<HookTree> {
+		const {node, mountpoint, proveMirror} = this.#options;
+		if (node.current === undefined || !this.#isMountVerified(node.current))
+			throw new HekafsError('HEKAFS_MOUNT_LOST', 'the mount is not verified');
+		const source = new DirectoryReader(node.current.backingFor('plugins'));
+		return reader.bind(new ProvedTree(source, await proveMirror()), mountpoint);
 	}
 
 	/** The problem of the whole folder has its path as the name. */
@@ -315,22 +335,18 @@ class DaemonHooks {
 	}
 
 	async #tick(): Promise<void> {
-		const {node, log, mountpoint, barriers, proveMirror} = this.#options;
+		const {node, log, barriers} = this.#options;
 		const mount = node.current;
-		const backing = mount?.backingFor('plugins');
 		const isDue = this.#isScanDue(node.ports.now());
-		if (!isDue || backing === undefined || !this.#isMountVerified(mount)) return;
+		if (!isDue || mount === undefined || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
 		this.#needsScan = false;
 		this.#healEpoch = node.ports.gate.healEpoch;
 		const {revision, queries} = this.commits;
 		try {
-			const tree = new ProvedTree(new DirectoryReader(backing), await proveMirror());
-			const {stamps, files, linked, overflow} = await scanTree(
-				this.#hooks.patterns,
-				this.#reader.bind(tree, mountpoint),
-			);
+			const tree = await this.#openTree(this.#reader);
+			const {stamps, files, linked, overflow} = await scanTree(this.#hooks.patterns, tree);
 			// A pattern that begins with a wildcard can reach any top-level directory.
 			const reached = [
 				...this.#hooks.patterns.map(each => (/^[\w.-]+(\/|$)/.test(each) ? assumeBytePath(each) : undefined)),

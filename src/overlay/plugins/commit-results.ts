@@ -5,7 +5,8 @@ import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.t
 import {type HookTreeScan} from './hook-scan.ts';
 import {Hooks} from './hooks.ts';
 
-const COMMITS_MAX = 64;
+/** The number of deployments whose results are retained. */
+export const COMMITS_MAX = 64;
 
 export interface CommitHookResults {
 	isComplete: boolean;

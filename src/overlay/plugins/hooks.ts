@@ -496,6 +496,11 @@ interface HooksOptions extends HookOptions {
 	readonly directory: string;
 }
 
+/** A hook that cannot run, with the patterns that it is meant to have. */
+export interface UnusableHook extends PluginProblem {
+	readonly patterns: readonly string[];
+}
+
 /** Name of the hooks' subdirectory in the plugin folder. */
 export const HOOKS_FOLDER = 'hooks.d';
 
@@ -506,7 +511,7 @@ export class Hooks {
 	/** Files that failed to load, by name. A file is tried again when its stamp changes. */
 	readonly #loadFailures = new Map<string, {readonly stamp: string; readonly problem: string}>();
 	#folderProblems: readonly PluginProblem[] = [];
-	#unusable: ReadonlyArray<PluginProblem & {readonly patterns: readonly string[]}> = [];
+	#unusable: readonly UnusableHook[] = [];
 
 	constructor(options: HooksOptions) {
 		this.#options = options;
@@ -529,7 +534,7 @@ export class Hooks {
 	}
 
 	/** Lists the hooks that cannot run, and whose patterns may match files at or below a path. */
-	listUnusable(path: BytePath): readonly PluginProblem[] {
+	listUnusable(path: BytePath): readonly UnusableHook[] {
 		return this.#unusable.filter(({patterns}) =>
 			patterns.some(each => mayMatchWithin(each, decodePath(path))),
 		);

@@ -1,6 +1,6 @@
 /** The daemon's plugins: journal records for rejected writes, dry runs, digests in the status report, and unusable hooks. */
 import {createHash} from 'node:crypto';
-import {chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
+import {chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -29,13 +29,19 @@ const loadPlugins = async (t: ExecutionContext) => {
 	writeFileSync(join(directory, 'check'), VALIDATOR, {mode: 0o755});
 	const ring = new JournalRing(createRingBuffer(64 * 1024));
 	const logged: string[] = [];
+	const [tree, gate] = [join(directory, 'tree'), {state: 'open'}];
+	mkdirSync(tree);
 	const plugins = new Plugins({
 		plugins: directory,
 		state: directory,
 		run: directory,
 		mountpoint: '/etc/hekafs',
-		// The cast is safe: no background job runs.
-		node: {ports: realClock, tasks: {run: () => ({wake: () => undefined, stop: () => undefined})}} as never,
+		// The cast is safe: no background job runs, and a `DirectoryReader` also takes a path.
+		node: {
+			current: {backingFor: () => tree},
+			ports: {...realClock, gate: {view: () => gate}},
+			tasks: {run: () => ({wake: () => undefined, stop: () => undefined})},
+		} as never,
 		barriers: {isBarred: async () => Promise.resolve(false)},
 		proveMirror: async () => Promise.resolve(undefined),
 		peers: {list: () => [], ask: async () => Promise.resolve(null)},
@@ -56,7 +62,16 @@ const loadPlugins = async (t: ExecutionContext) => {
 	logged.length = 0;
 	const write = async (content: string, fh?: number): Promise<boolean> =>
 		plugins.check({path: Buffer.from('a.conf'), content: Buffer.from(content), uid: 7, pid: process.pid, fh});
-	return {plugins, ring, logged, write, directory};
+	return {plugins, ring, logged, write, directory, tree, gate};
+};
+
+const POLL = {intervalMs: 1, timeoutMs: 10_000};
+
+/** Returns the paths whose deployment fails. */
+const listFailing = async (t: ExecutionContext, plugins: Plugins, paths: readonly string[]) => {
+	const ask = (path: string) => plugins.getHookResults({id: `of ${path}`, path: assumeBytePath(path)});
+	t.true(await pollUntil(() => paths.every(path => ask(path).isComplete), POLL));
+	return paths.filter(path => ask(path).results.some(({problem}) => problem !== null));
 };
 
 const decodeRecord = (payload: Buffer): JournalRecord => {
@@ -145,26 +160,12 @@ for (const [cause, header, mode, folderMode, failing] of [
 		mkdirSync(join(directory, 'hooks.d'), {mode: 0o755});
 		writeFileSync(join(directory, 'hooks.d/h'), `#!/bin/sh\n# hekafs-${header}\n`, {mode});
 		chmodSync(directory, folderMode);
-		const isComplete = (): boolean => plugins.getHookResults({id: '1'}).isComplete;
-		t.false(isComplete(), 'before the hooks are loaded');
+		t.false(plugins.getHookResults({id: '1'}).isComplete, 'before the hooks are loaded');
 		plugins.start();
-		t.true(await pollUntil(isComplete, {intervalMs: 1, timeoutMs: 10_000}));
-		t.deepEqual(
-			['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r'].filter(path =>
-				plugins
-					.getHookResults({id: '1', path: assumeBytePath(path)})
-					.results.some(({problem}) => problem !== null),
-			),
-			[...failing],
-		);
+		t.deepEqual(await listFailing(t, plugins, ['', 'p', 'p/x', 'p/x/y', 'q/x/y', 'r']), [...failing]);
 		t.is(plugins.getHookTurn({from: NODE_A, hook: 'h'}) === null, failing.length > 0, 'its state is unknown');
 		const run = (hook: string) => plugins.getHookResults({id: hook, run: {hook, isForced: false}});
-		t.true(
-			await pollUntil(() => run('h').isComplete && run('other').isComplete, {
-				intervalMs: 1,
-				timeoutMs: 10_000,
-			}),
-		);
+		t.true(await pollUntil(() => run('h').isComplete && run('other').isComplete, POLL));
 		t.is(run('h').results.length, Math.min(1, failing.length), 'a run on demand fails');
 		t.is(
 			run('other').results.length,
@@ -173,3 +174,24 @@ for (const [cause, header, mode, folderMode, failing] of [
 		);
 		t.is(run('other').warning, undefined);
 	});
+
+test('an unusable hook fails the deployments that it reaches through symbolic links', async t => {
+	const {plugins, directory, tree, gate} = await loadPlugins(t);
+	mkdirSync(join(directory, 'hooks.d'), {mode: 0o755});
+	writeFileSync(join(directory, 'hooks.d/h'), '#!/bin/sh\n# hekafs-paths: on/* current/*\n', {mode: 0o644});
+	for (const path of ['on', 'sites', 'release', 'other']) mkdirSync(join(tree, path));
+	for (const path of ['sites/a', 'sites/b', 'release/f']) writeFileSync(join(tree, path), '');
+	symlinkSync('../sites/a', join(tree, 'on/a'));
+	symlinkSync('/etc/hekafs/removed/a', join(tree, 'on/dangling'));
+	symlinkSync('release', join(tree, 'current'));
+	gate.state = 'refusing';
+	plugins.start();
+	t.true(await pollUntil(() => plugins.getHookResults({id: '1'}).isComplete, POLL));
+	const isComplete = () => plugins.getHookResults({id: 'of sites', path: assumeBytePath('sites')}).isComplete;
+	t.false(isComplete());
+	await new Promise(setImmediate);
+	t.false(isComplete(), 'a mount that may be stale gives no result');
+	gate.state = 'open';
+	const reached = ['sites', 'sites/a', 'release', 'release/f', 'release/removed', 'removed'];
+	t.deepEqual(await listFailing(t, plugins, [...reached, 'sites/b', 'other', 'other/removed']), reached);
+});
