@@ -257,10 +257,8 @@ class Comparison {
 const checkClockOffset = async (t: ExecutionContext, host: Host, offsetS: number): Promise<void> => {
 	const isShifted = (timeMs: number): boolean =>
 		Math.abs((timeMs - Date.now()) / 1000 - offsetS) < Math.abs(offsetS) / 2;
-	const checkedAt = await waitFor(async () => (await fetchStatus(host)).mirror?.checkedAt, {
-		what: `${host.name} has scanned the tree`,
-	});
-	t.true(isShifted(Date.parse(checkedAt)), `the clock of hekafsd: ${checkedAt}`);
+	const {time} = await fetchStatus(host);
+	t.true(isShifted(Date.parse(time)), `the clock of hekafsd: ${time}`);
 	// The client supplies the timestamps (features/utime).
 	const mtime = await host.shell('mkdir "$1" && stat -c %Y "$1"', [`${ROOT}/clock`]);
 	t.true(isShifted(1000 * Number(mtime)), `the clock of glusterfs: ${mtime}`);

@@ -21,6 +21,7 @@ export const PAUSE_DIRECTORY = '/run/pause';
 
 /** The fields of `hfs_config status --json` that tests use. */
 export interface Status {
+	readonly time: string;
 	readonly node: {readonly uuid: string};
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly serving: boolean;
