@@ -27,6 +27,11 @@ export class HiddenDirectoryCheck {
 		this.#file = file ?? args[args.indexOf('-l') + 1]!;
 	}
 
+	/** Whether an earlier check has found the fault in the log. */
+	get hasCycle(): boolean {
+		return this.#hasCycle;
+	}
+
 	/** Whether the ENOENT of a call that has returned must be confirmed by a listing. */
 	async mayHide(): Promise<boolean> {
 		try {

@@ -265,7 +265,17 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		extendDeadline: options.extendDeadline,
 	});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
-	const guard = new Guard({gate, root, waitMs, isAnswered, isResent, onDisconnect, beforeSlowCall, announce});
+	const guard = new Guard({
+		gate,
+		root,
+		waitMs,
+		isAnswered,
+		isResent,
+		onDisconnect,
+		beforeSlowCall,
+		announce,
+		needsRemount: () => resolver.hasHiddenDirectory,
+	});
 	const connections = new BrickConnections(options.connections, root, resolver);
 	const reopener = new HandleReopener({
 		handles,

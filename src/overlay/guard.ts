@@ -14,7 +14,10 @@ export const pause = (ms: number): void => {
 	Atomics.wait(SLEEP_WORD, 0, 0, ms);
 };
 
-/** How long an interrupted operation is retried on one mount. Shorter than the request deadline. */
+/**
+ * How long an interrupted operation is retried on one mount. It leaves time before the request's deadline to read a
+ * lost file from the history (GLUSTER.md G47).
+ */
 const RETRY_TIMEOUT_MS = 3000;
 
 /** Limits the retries of one request, both in total and per mount, since the next mount may die too. */
@@ -103,6 +106,8 @@ export interface GuardOptions {
 	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
 	 */
 	readonly onDisconnect?: () => void;
+	/** Whether the mount hides a directory, so that the control loop will replace it (GLUSTER.md G41). */
+	readonly needsRemount?: () => boolean;
 	/** Called before a request enters a GlusterFS mount, which takes 0.3 to 20 ms. */
 	readonly beforeSlowCall?: (() => void) | undefined;
 	/** Called before each attempt at a change; see `LeaseClient.announce`. */
@@ -114,6 +119,7 @@ export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
+	readonly #needsRemount: () => boolean;
 	readonly #beforeSlowCall: (() => void) | undefined;
 	#isForXattr = false;
 	readonly #announce: (generation: number) => 0 | Errno;
@@ -142,6 +148,7 @@ export class Guard {
 		this.isAnswered = options.isAnswered ?? (() => false);
 		this.isResent = () => !this.isCompleting && options.isResent?.() === true;
 		this.#onDisconnect = options.onDisconnect ?? (() => undefined);
+		this.#needsRemount = options.needsRemount ?? (() => false);
 		this.#beforeSlowCall = options.beforeSlowCall;
 		this.#announce = options.announce ?? (() => 0);
 	}
@@ -269,9 +276,9 @@ export class Guard {
 		return result === EXDEV && this.#root.generation !== generation ? ENOTCONN : result;
 	}
 
-	/** Whether an error may end with a repair of split brain, or with the heal of a brick that lacks the file. */
+	/** Whether an error may end with a repair of split brain, the heal of a brick that lacks the file, or a remount. */
 	#awaitsRepair(result: unknown): boolean {
-		return result === EIO || (result === ENOTCONN && this.#gate.view().unhealed);
+		return result === EIO || (result === ENOTCONN && (this.#gate.view().unhealed || this.#needsRemount()));
 	}
 
 	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */

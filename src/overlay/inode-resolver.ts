@@ -250,6 +250,12 @@ export class InodeResolver {
 		return this.#heals !== undefined && this.#heals.root.isFuse && !this.#heals.gate.isHealed;
 	}
 
+	/** Whether a check of an ENOENT has found that the current GlusterFS client hides a directory (GLUSTER.md G41). */
+	get hasHiddenDirectory(): boolean {
+		const root = this.#heals?.root;
+		return this.#hidden?.hasCycle === true && this.#hidden.pid === root?.getClientPid(root.mountGeneration);
+	}
+
 	/** Whether the GlusterFS client may return ENOENT for a moved directory (GLUSTER.md G41). */
 	#mayHideDirectory(directory: number): boolean {
 		const root = this.#heals?.root;

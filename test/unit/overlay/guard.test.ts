@@ -308,6 +308,24 @@ test('retries EIO from split brain until it is repaired', t => {
 	t.is(gate.inFlight, 0);
 });
 
+test('retries for the whole write wait only if a remount will end the error', t => {
+	const {gate, root, set, attach} = setUp();
+	attach(1);
+	const read = (needsRemount: boolean): number => {
+		const guard = new Guard({gate, root, waitMs: 60_000, needsRemount: () => needsRemount});
+		let sinceMs: number | undefined;
+		let lateCalls = 0;
+		return guard.read(() => {
+			set('open', 1);
+			sinceMs ??= performance.now();
+			// The third call after the limit for one mount succeeds.
+			return performance.now() - sinceMs > 3500 && ++lateCalls === 3 ? 7 : Errno.ENOTCONN;
+		});
+	};
+	t.is(read(true), 7);
+	t.is(read(false), Errno.ENOTCONN, 'time remains to search the history (GLUSTER.md G47)');
+});
+
 test('measures how long the mount has been returning EIO', t => {
 	const root = new CurrentRoot(createRootBuffer());
 	t.is(root.recordEio(), 0);
