@@ -27,8 +27,8 @@ export class HiddenDirectoryCheck {
 		this.#file = file ?? args[args.indexOf('-l') + 1]!;
 	}
 
-	/** Whether an earlier check has found the fault in the log. */
-	get hasCycle(): boolean {
+	/** Whether an earlier check has found a dentry cycle in the log. */
+	get hasDentryCycle(): boolean {
 		return this.#hasCycle;
 	}
 

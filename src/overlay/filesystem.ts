@@ -274,7 +274,7 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		onDisconnect,
 		beforeSlowCall,
 		announce,
-		needsRemount: () => resolver.hasHiddenDirectory,
+		hasDentryCycle: () => resolver.hasDentryCycle,
 	});
 	const connections = new BrickConnections(options.connections, root, resolver);
 	const reopener = new HandleReopener({

@@ -106,8 +106,8 @@ export interface GuardOptions {
 	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
 	 */
 	readonly onDisconnect?: () => void;
-	/** Whether the mount hides a directory, so that the control loop will replace it (GLUSTER.md G41). */
-	readonly needsRemount?: () => boolean;
+	/** Whether the GlusterFS client has a dentry cycle, which makes the control loop remount (GLUSTER.md G41). */
+	readonly hasDentryCycle?: () => boolean;
 	/** Called before a request enters a GlusterFS mount, which takes 0.3 to 20 ms. */
 	readonly beforeSlowCall?: (() => void) | undefined;
 	/** Called before each attempt at a change; see `LeaseClient.announce`. */
@@ -119,7 +119,7 @@ export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
-	readonly #needsRemount: () => boolean;
+	readonly #hasDentryCycle: () => boolean;
 	readonly #beforeSlowCall: (() => void) | undefined;
 	#isForXattr = false;
 	readonly #announce: (generation: number) => 0 | Errno;
@@ -148,7 +148,7 @@ export class Guard {
 		this.isAnswered = options.isAnswered ?? (() => false);
 		this.isResent = () => !this.isCompleting && options.isResent?.() === true;
 		this.#onDisconnect = options.onDisconnect ?? (() => undefined);
-		this.#needsRemount = options.needsRemount ?? (() => false);
+		this.#hasDentryCycle = options.hasDentryCycle ?? (() => false);
 		this.#beforeSlowCall = options.beforeSlowCall;
 		this.#announce = options.announce ?? (() => 0);
 	}
@@ -278,7 +278,7 @@ export class Guard {
 
 	/** Whether an error may end with a repair of split brain, the heal of a brick that lacks the file, or a remount. */
 	#awaitsRepair(result: unknown): boolean {
-		return result === EIO || (result === ENOTCONN && (this.#gate.view().unhealed || this.#needsRemount()));
+		return result === EIO || (result === ENOTCONN && (this.#gate.view().unhealed || this.#hasDentryCycle()));
 	}
 
 	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */

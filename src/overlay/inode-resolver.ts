@@ -250,10 +250,12 @@ export class InodeResolver {
 		return this.#heals !== undefined && this.#heals.root.isFuse && !this.#heals.gate.isHealed;
 	}
 
-	/** Whether a check of an ENOENT has found that the current GlusterFS client hides a directory (GLUSTER.md G41). */
-	get hasHiddenDirectory(): boolean {
+	/** Whether a check of an ENOENT has found a dentry cycle in the current GlusterFS client (GLUSTER.md G41). */
+	get hasDentryCycle(): boolean {
 		const root = this.#heals?.root;
-		return this.#hidden?.hasCycle === true && this.#hidden.pid === root?.getClientPid(root.mountGeneration);
+		return (
+			this.#hidden?.hasDentryCycle === true && this.#hidden.pid === root?.getClientPid(root.mountGeneration)
+		);
 	}
 
 	/** Whether the GlusterFS client may return ENOENT for a moved directory (GLUSTER.md G41). */

@@ -311,8 +311,8 @@ test('retries EIO from split brain until it is repaired', t => {
 test('retries for the whole write wait only if a remount will end the error', t => {
 	const {gate, root, set, attach} = setUp();
 	attach(1);
-	const read = (needsRemount: boolean): number => {
-		const guard = new Guard({gate, root, waitMs: 60_000, needsRemount: () => needsRemount});
+	const read = (hasDentryCycle: boolean): number => {
+		const guard = new Guard({gate, root, waitMs: 60_000, hasDentryCycle: () => hasDentryCycle});
 		let sinceMs: number | undefined;
 		let lateCalls = 0;
 		return guard.read(() => {
