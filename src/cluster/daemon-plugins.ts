@@ -221,13 +221,18 @@ class DaemonHooks {
 			this.commits.addRun(id, hooks, run.isForced, this.#options.node.ports.now());
 		}
 		if (isQuery === true && this.all.length > 0 && this.commits.addQuery(id, path ?? '')) this.#requestScan();
-		const {results, pending, ...runs} = this.commits.get(id) ?? {
+		const {
+			isComplete: haveRunsEnded,
+			results,
+			pending,
+		} = this.commits.get(id) ?? {
 			isComplete: this.#isLoaded && this.all.length === 0,
 			results: [],
 			pending: [],
 		};
 		const found = run === undefined ? this.#findUnusable(id, path) : this.#listUnusableNamed(run.hook);
-		const [isComplete, unusable] = [runs.isComplete && found !== undefined, found ?? []];
+		const isComplete = haveRunsEnded && found !== undefined;
+		const unusable = found ?? [];
 		const other = this.problems.find(({name}) => !unusable.some(each => each.name === name));
 		// The caller reads the results incrementally, so these must come last.
 		const failures = unusable.filter(({name}) => isComplete && !results.some(({hook}) => hook === name));
@@ -338,7 +343,7 @@ class DaemonHooks {
 		const {node, log, barriers} = this.#options;
 		const mount = node.current;
 		const isDue = this.#isScanDue(node.ports.now());
-		if (!isDue || mount === undefined || !this.#isMountVerified(mount)) return;
+		if (!isDue || !this.#isMountVerified(mount)) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
 		this.#needsScan = false;

@@ -6,7 +6,11 @@ import {COMMITS_MAX} from './commit-results.ts';
 import {type HookTree, scanTree} from './hook-scan.ts';
 import {type UnusableHook} from './hooks.ts';
 
-const reachesPath = async (patterns: readonly string[], tree: HookTree, top: BytePath): Promise<boolean> => {
+/**
+ * Whether patterns may match files at or below `top`, directly or through symbolic links.
+ * @throws If the filesystem is temporarily unavailable.
+ */
+const mayReachPath = async (patterns: readonly string[], tree: HookTree, top: BytePath): Promise<boolean> => {
 	try {
 		const {files, linked, overflow} = await scanTree(patterns, tree);
 		const reached = [...linked, ...[...files.values()].map(({path}) => path)];
@@ -49,7 +53,7 @@ export class LinkedHookFinder {
 
 	async #scan(hooks: readonly UnusableHook[], path: BytePath): Promise<readonly UnusableHook[]> {
 		const [tree, found] = [await this.#openTree(), [] as UnusableHook[]];
-		for (const hook of hooks) if (await reachesPath(hook.patterns, tree, path)) found.push(hook);
+		for (const hook of hooks) if (await mayReachPath(hook.patterns, tree, path)) found.push(hook);
 		return found;
 	}
 }
