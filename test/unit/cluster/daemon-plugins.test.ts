@@ -9,6 +9,8 @@ import {logLineToJson} from '../../../src/store/journal/log.ts';
 import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {Plugins} from '../../../src/cluster/daemon-plugins.ts';
+import {LinkedHookFinder} from '../../../src/overlay/plugins/linked-hooks.ts';
+import {HekafsError} from '../../../src/system/errors.ts';
 import {errnoName} from '../../../src/system/posix/errno.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {pollUntil, realClock} from '../../../src/system/util/wait.ts';
@@ -31,6 +33,8 @@ const loadPlugins = async (t: ExecutionContext) => {
 	const logged: string[] = [];
 	const [tree, gate] = [join(directory, 'tree'), {state: 'open'}];
 	mkdirSync(tree);
+	/** The gate's state at each access to the tree. */
+	const accesses: string[] = [];
 	const plugins = new Plugins({
 		plugins: directory,
 		state: directory,
@@ -38,7 +42,12 @@ const loadPlugins = async (t: ExecutionContext) => {
 		mountpoint: '/etc/hekafs',
 		// The cast is safe: no background job runs, and a `DirectoryReader` also takes a path.
 		node: {
-			current: {backingFor: () => tree},
+			current: {
+				backingFor() {
+					accesses.push(gate.state);
+					return tree;
+				},
+			},
 			ports: {...realClock, gate: {view: () => gate}},
 			tasks: {run: () => ({wake: () => undefined, stop: () => undefined})},
 		} as never,
@@ -62,7 +71,7 @@ const loadPlugins = async (t: ExecutionContext) => {
 	logged.length = 0;
 	const write = async (content: string, fh?: number): Promise<boolean> =>
 		plugins.check({path: Buffer.from('a.conf'), content: Buffer.from(content), uid: 7, pid: process.pid, fh});
-	return {plugins, ring, logged, write, directory, tree, gate};
+	return {plugins, ring, logged, write, directory, tree, gate, accesses};
 };
 
 const POLL = {intervalMs: 1, timeoutMs: 10_000};
@@ -176,7 +185,7 @@ for (const [cause, header, mode, folderMode, failing] of [
 	});
 
 test('an unusable hook fails the deployments that it reaches through symbolic links', async t => {
-	const {plugins, directory, tree, gate} = await loadPlugins(t);
+	const {plugins, directory, tree, gate, accesses} = await loadPlugins(t);
 	mkdirSync(join(directory, 'hooks.d'), {mode: 0o755});
 	writeFileSync(join(directory, 'hooks.d/h'), '#!/bin/sh\n# hekafs-paths: on/* current/*\n', {mode: 0o644});
 	for (const path of ['on', 'sites', 'release', 'other']) mkdirSync(join(tree, path));
@@ -187,11 +196,20 @@ test('an unusable hook fails the deployments that it reaches through symbolic li
 	gate.state = 'refusing';
 	plugins.start();
 	t.true(await pollUntil(() => plugins.getHookResults({id: '1'}).isComplete, POLL));
-	const isComplete = () => plugins.getHookResults({id: 'of sites', path: assumeBytePath('sites')}).isComplete;
-	t.false(isComplete());
-	await new Promise(setImmediate);
-	t.false(isComplete(), 'a mount that may be stale gives no result');
+	t.false(plugins.getHookResults({id: 'of sites', path: assumeBytePath('sites')}).isComplete);
 	gate.state = 'open';
 	const reached = ['sites', 'sites/a', 'release', 'release/f', 'release/removed', 'removed'];
 	t.deepEqual(await listFailing(t, plugins, [...reached, 'sites/b', 'other', 'other/removed']), reached);
+	t.false(accesses.includes('refusing'), 'a mount that may be stale is not read');
+});
+
+test('an unusable hook counts as linked if its scan fails, unless the failure is temporary', async t => {
+	const hooks = [{name: 'h', problem: 'not executable', patterns: ['on/*']}];
+	const errors = [new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum'), new Error('split brain')];
+	// The cast is safe: the scan ends at its first listing.
+	const tree = {mountpoint: '/etc/hekafs', list: async () => Promise.reject(errors.shift()!)} as never;
+	const finder = new LinkedHookFinder(async () => Promise.resolve(tree));
+	const find = () => finder.find('1', hooks, assumeBytePath('sites'));
+	t.true(await pollUntil(() => find() !== undefined, POLL));
+	t.deepEqual([find(), errors], [hooks, []]);
 });
