@@ -4,9 +4,9 @@
  */
 import {cstring} from '../system/posix/libc.ts';
 import {
-	hasReceivedNothing,
 	listTcpSockets,
 	listSocketDescriptors,
+	readTcpInfo,
 	shutDownSocket,
 } from '../system/posix/tcp-sockets.ts';
 import {getxattr} from '../system/posix/xattr.ts';
@@ -27,12 +27,11 @@ const isUnixSocket = (pid: number, fd: number): boolean =>
  * @param includesHandshakes Whether a connection is still pending while the brick has sent nothing.
  */
 export const abortConnects = (pid: number, includesHandshakes: boolean): void => {
-	const own = listSocketDescriptors(pid);
-	const sockets = listTcpSockets(pid).filter(
-		({inode, state}) => own?.has(inode) === true && (state === 'connecting' || state === 'established'),
-	);
+	const sockets = [...(listSocketDescriptors(pid)?.keys() ?? [])]
+		.map(inode => ({inode, ...readTcpInfo(pid, inode)}))
+		.filter(({state}) => state === 'connecting' || state === 'established');
 	const pending = sockets.filter(
-		({inode, state}) => state === 'connecting' || (includesHandshakes && hasReceivedNothing(pid, inode)),
+		({state, hasReceivedNothing}) => state === 'connecting' || (includesHandshakes && hasReceivedNothing),
 	);
 	if (2 * pending.length < sockets.length) for (const {inode} of pending) shutDownSocket(pid, inode);
 };

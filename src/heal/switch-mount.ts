@@ -13,7 +13,7 @@ import {
 	computeSetId,
 } from '../membership/server-set.ts';
 import {verifyMount, type Verdict} from '../membership/verdict.ts';
-import {sleep, withTimeout} from '../system/util/wait.ts';
+import {sleep, startInterval, withTimeout} from '../system/util/wait.ts';
 import {
 	explainFailure,
 	type ProbeResult,
@@ -171,18 +171,19 @@ const mountAndVerify = async (
 	for (;;) {
 		const watch = new QuorumWatch();
 		const mount = await node.ports.mounts.mount(set);
+		// A busy brick also answers late, so a handshake gets as long as a probe.
+		const handshakesDueMs = node.ports.now() + times.probeTimeoutMs;
 		// Without a working mount, calls wait for this one, so it must not wait for a server that is off or hangs.
-		const abortConnects = (includesHandshakes: boolean): void => {
-			if (node.probe?.kind !== 'seen') mount.abortConnects?.(includesHandshakes);
-		};
-		const cancelAbort = node.ports.after(times.busyTickMs, () => abortConnects(false));
+		const aborts = startInterval(node.ports, times.busyTickMs, () => {
+			if (node.probe?.kind !== 'seen') mount.abortConnects?.(node.ports.now() >= handshakesDueMs);
+		});
 		try {
 			const verified = await waitUntilVerified(node, mount, probe => {
-				// A busy brick also answers late, so it gets as long as a probe.
-				if (probe.kind === 'silent') abortConnects(true);
+				// A client that responds waits for no server.
+				if (probe.kind !== 'silent') aborts.stop();
 				watch.recordProbe(probe);
 				return watch.isBack || cancel?.aborted === true;
-			}).finally(cancelAbort);
+			}).finally(() => aborts.stop());
 			if (verified.verdict.kind !== 'unknown' || cancel?.aborted === true) return {...verified, mount};
 		} catch (error) {
 			await mount.end();

@@ -20,10 +20,11 @@ export interface TcpSocket {
 	readonly inode: number;
 }
 
-const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
-	'01': 'established',
-	'02': 'connecting',
-	'0A': 'listening',
+/** The numbers are from the kernel's net/tcp_states.h. */
+const STATES: Readonly<Partial<Record<number, TcpSocket['state']>>> = {
+	1: 'established',
+	2: 'connecting',
+	10: 'listening',
 };
 
 /** The prefix `::ffff:` and the address `::1`, as a little-endian kernel prints them. */
@@ -46,7 +47,7 @@ export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocke
 			return {
 				local: local.replace(MAPPED_PREFIX, ''),
 				remote: remote.replace(MAPPED_PREFIX, ''),
-				state: STATES[state] ?? 'other',
+				state: STATES[Number.parseInt(state, 16)] ?? 'other',
 				uid: Number(uid),
 				inode: Number(inode),
 			};
@@ -147,9 +148,20 @@ const TCP_INFO = 11;
 /** The offset of `tcpi_data_segs_in` in `struct tcp_info` (linux/tcp.h). */
 const DATA_SEGMENTS_IN_AT = 152;
 
-/** Whether a connection of another process has received no data so far. False if that is unknown. */
-export const hasReceivedNothing = (pid: number, inode: number): boolean => {
+/**
+ * Reads the state of another process's connection, and whether it has received no data so far. Unlike `listTcpSockets`,
+ * this does not make the kernel walk its whole table.
+ * @returns The state `other` if the socket is gone, is no TCP socket, or cannot be duplicated (`withSocket`).
+ * @see tcp(7)
+ */
+export const readTcpInfo = (
+	pid: number,
+	inode: number,
+): Pick<TcpSocket, 'state'> & {readonly hasReceivedNothing: boolean} => {
 	const info = Buffer.alloc(DATA_SEGMENTS_IN_AT + 4, 0xff);
 	withSocket(pid, inode, fd => sysGetsockopt(fd, IPPROTO_TCP, TCP_INFO, info, Uint32Array.of(info.length)));
-	return info.readUInt32LE(DATA_SEGMENTS_IN_AT) === 0;
+	return {
+		state: STATES[info[0]!] ?? 'other',
+		hasReceivedNothing: info.readUInt32LE(DATA_SEGMENTS_IN_AT) === 0,
+	};
 };

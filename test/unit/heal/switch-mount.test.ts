@@ -1,5 +1,7 @@
 import test, {type ExecutionContext} from 'ava';
 import {HekafsError} from '../../../src/system/errors.ts';
+import {times} from '../../../src/system/times.ts';
+import {sleep} from '../../../src/system/util/wait.ts';
 import {reconnect} from '../../../src/heal/switch-mount.ts';
 import {probeMount} from '../../../src/heal/probe.ts';
 import {ControllerState, type ControllerPorts} from '../../../src/heal/controller-state.ts';
@@ -16,18 +18,18 @@ const SET = setOf(3, [1, 2, 3]);
 
 /**
  * Races a new generation against the current mount after quorum has returned.
- * @param times In milliseconds: when the current mount regains quorum (`old`), how long a new mount needs (`fresh`),
+ * @param timing In milliseconds: when the current mount regains quorum (`old`), how long a new mount needs (`fresh`),
  *   and when the node learns of a newer server set (`newerSet`).
  */
 const race = async (
 	t: ExecutionContext,
-	times: {
+	timing: {
 		readonly old: number;
 		readonly fresh: number;
 		readonly newerSet?: number;
 		readonly isRecovered?: true;
-		/** Whether a new mount waits only for a connection attempt. */
-		readonly isConnecting?: true;
+		/** The reason why a new mount does not respond; without one, its calls fail. */
+		readonly waitsFor?: 'connection' | 'handshake';
 	},
 ): Promise<{readonly inUse: number; readonly afterMs: number; readonly failed: unknown}> => {
 	const clock = new FakeClock();
@@ -41,14 +43,19 @@ const race = async (
 		backingFor: noBacking,
 		probeStore: store,
 		store,
-		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 		up: async () => {
+			// On a busy machine, the thread for a mount's first call takes as long to start as the call may run.
+			const timeoutAtMs = clock.now() + 2 * times.probeTimeoutMs;
+			while (generation > 1 && timing.waitsFor !== undefined && clock.now() < readyAtMs) {
+				if (clock.now() >= timeoutAtMs) throw new HekafsError('HEKAFS_TIMEOUT', 'no response');
+				await sleep(clock, 10);
+			}
 			if (ended.includes(generation) || clock.now() < readyAtMs) throw new Error('ENOTCONN');
 			return new Set([1, 2].map(uuidOf));
 		},
 		reachable: async () => Promise.resolve(new Set([1, 2].map(uuidOf))),
-		abortConnects: () => {
-			if (times.isConnecting === true) readyAtMs = clock.now();
+		abortConnects: includesHandshakes => {
+			if (timing.waitsFor === 'connection' || includesHandshakes) readyAtMs = clock.now();
 		},
 		alive: async () => Promise.resolve(!ended.includes(generation)),
 		end: async () => Promise.resolve(void ended.push(generation)),
@@ -62,7 +69,7 @@ const race = async (
 			write: () => undefined,
 		},
 		mounts: {
-			mount: async () => Promise.resolve(mountAt(++mounted, clock.now() + times.fresh)),
+			mount: async () => Promise.resolve(mountAt(++mounted, clock.now() + timing.fresh)),
 			expect: () => undefined,
 		},
 		overlay: {switchTo: async () => Promise.resolve()},
@@ -70,9 +77,9 @@ const race = async (
 		now: clock.now,
 		after: clock.after,
 	} as unknown as ControllerPorts);
-	node.mount.use(mountAt(1, beganMs + times.old));
+	node.mount.use(mountAt(1, beganMs + timing.old));
 	node.mount.recordProbe(
-		times.isRecovered === true ? {kind: 'local'} : await probeMount(mountAt(0, Infinity)),
+		timing.isRecovered === true ? {kind: 'local'} : await probeMount(mountAt(0, Infinity)),
 	);
 	let afterMs = NaN;
 	node.mount.changed.subscribe(() => (afterMs = clock.now() - beganMs));
@@ -80,8 +87,8 @@ const race = async (
 		() => undefined,
 		(error: unknown) => error,
 	);
-	if (times.newerSet !== undefined)
-		clock.after(times.newerSet, () => (node.highestKnownEpoch = SET.epoch + 1));
+	if (timing.newerSet !== undefined)
+		clock.after(timing.newerSet, () => (node.highestKnownEpoch = SET.epoch + 1));
 	await clock.advance(60_000);
 	const inUse = node.current!.generation;
 	t.is(ended.length, mounted - 1, 'every other mount was unmounted');
@@ -102,9 +109,15 @@ test('keeps the current mount if it recovers first, while a new client waits for
 });
 
 test('does not let a new client wait for a server that is off', async t => {
-	const {inUse, afterMs} = await race(t, {old: 2900, fresh: 3000, isConnecting: true});
+	const {inUse, afterMs} = await race(t, {old: 2900, fresh: 3000, waitsFor: 'connection'});
 	t.is(inUse, 2);
 	t.true(afterMs < 1000, `${afterMs}`);
+});
+
+test('lets a new client wait for a hung server only as long as a probe', async t => {
+	const {inUse, afterMs} = await race(t, {old: Infinity, fresh: 10_000, waitsFor: 'handshake'});
+	t.is(inUse, 2);
+	t.true(afterMs >= times.probeTimeoutMs && afterMs < times.probeTimeoutMs + 300, `${afterMs}`);
 });
 
 test('fails and leaves no extra mount if neither reaches a quorum', async t => {
