@@ -122,6 +122,8 @@ nativeTest(NEEDS, 'a hung server sends no reads to the mirror, unless the quorum
 		done; wait`);
 	t.regex(codes, /^mount-unresponsive$/m);
 	t.notRegex(codes, /^reading-mirror$/m);
+	// A count that included the hung brick would always time out.
+	await waitFor(async () => (await fetchStatus(h1)).heals !== null, {what: 'h1 has counted without h3'});
 
 	// By itself, a new client would wait for the hung brick for longer than a read does.
 	h1.kill(h1.processes('--process-name fuse')[0]!.pid);

@@ -491,8 +491,9 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	readonly removeHiddenLinks = removeHiddenLinks;
 
-	async countHeals(set: ServerSet): Promise<HealSummary> {
-		const reachable = await this.reachable(set);
+	async countHeals(set: ServerSet, among?: ReadonlySet<NodeUuid>): Promise<HealSummary> {
+		const servers = set.servers.filter(({uuid}) => among?.has(uuid) ?? true);
+		const reachable = await this.reachable({...set, servers});
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
 		// still use this replica as its heal source.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};

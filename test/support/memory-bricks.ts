@@ -202,9 +202,15 @@ export interface BlameCounts {
 }
 
 /** Counts pending heals as glfsheal does. */
-export const countBlame = (client: ReplicaClient, set: ServerSet): BlameCounts => {
+export const countBlame = (
+	client: ReplicaClient,
+	set: ServerSet,
+	among?: ReadonlySet<NodeUuid>,
+): BlameCounts => {
 	const only = new Set(set.servers.map(s => s.uuid));
-	const connectedBricks = client.connectedBricks().filter(l => only.has(l.uuid));
+	const connectedBricks = client
+		.connectedBricks()
+		.filter(l => only.has(l.uuid) && (among?.has(l.uuid) ?? true));
 	if (connectedBricks.length === 0) throw new NotConnected('no brick could count pending heals');
 	const pending = new Set<string>();
 	let entries = 0;
