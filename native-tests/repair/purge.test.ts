@@ -105,6 +105,7 @@ soakTest(
 			'h3',
 			'the archive /var/lib/hekafs/retired/old on h2',
 		]);
+		t.notRegex(stdout, /^Not reached: h3.*; [A-Z]/m, 'a second remedy');
 		for (const host of [h1, h2]) t.is(await findText(host, 'PASSWORD'), '', host.name);
 		t.is((await runHfsConfig(h2, 'history', 'status', '--json')).match(/"size":[1-9]/g)?.length, writes);
 

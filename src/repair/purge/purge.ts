@@ -3,7 +3,7 @@ import {readdir} from 'node:fs/promises';
 import {hostname} from 'node:os';
 import {join} from 'node:path';
 import {orNull} from '../../system/backing/files.ts';
-import {describeErrorInline, HekafsError} from '../../system/errors.ts';
+import {describeCauses, describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {ControllerState} from '../../heal/controller-state.ts';
 import {isOldArchive} from '../../store/history/checkpoint.ts';
 import {HISTORY_DIRECTORY, type RecordedPurge, toMtimeMs} from '../../store/history/events.ts';
@@ -230,7 +230,7 @@ export class Purger {
 			} catch (error) {
 				return [
 					unreached(
-						`${name}: ${describeErrorInline(error)}`,
+						`${name}: ${describeCauses(error)}`,
 						'Its brick and mirror follow by themselves. For its other copies, run the command again once it is up and has this version.',
 					),
 				];
