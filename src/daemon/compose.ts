@@ -3,7 +3,7 @@ import {runControlCommand, assembleCluster, type ClusterParts} from '../cluster/
 import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
-import {isFullyConnected} from '../heal/probe.ts';
+import {isDisconnected, isFullyConnected} from '../heal/probe.ts';
 import {isSetInUse} from '../heal/cluster-view.ts';
 import {type ControllerDecision} from '../heal/decide.ts';
 import {type ProblemSetter} from '../heal/problems.ts';
@@ -277,6 +277,7 @@ export class Components {
 			brickPort: settings.brickPort,
 			family: determineFamily(settings),
 			addressOf: peer => this.discovery.listAddresses(peer)[0],
+			isDisconnected: server => isDisconnected(this.node.probe, server),
 			keys,
 		});
 	}

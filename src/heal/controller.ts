@@ -520,7 +520,7 @@ export class Controller {
 
 	/** Updates the count of pending heals if that is due, relying on the servers' reports where possible. */
 	async #countHeals(): Promise<void> {
-		const {current, connectedServers, ports, state} = this.#options.node;
+		const {current, ports, state} = this.#options.node;
 		const set = current?.set;
 		if (set === undefined || this.#decision.verdict !== 'agreed') return;
 		if (this.#awaitsServerCount && this.#areServersClean(set)) {
@@ -537,9 +537,7 @@ export class Controller {
 		const brick = state?.brick?.directory;
 		if (trustsServers && brick === undefined) return;
 		const count = async (): Promise<HealSummary> =>
-			trustsServers && (await ports.bricks.isIndexEmpty(brick!))
-				? NO_HEALS
-				: ports.bricks.countHeals(set, connectedServers);
+			trustsServers && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
 		const changed = await this.#heals.countIfDue(() => ports.now(), set, count);
 		if (changed) this.requestTick();
 		if (this.#heals.isConfirming) ports.after(CONFIRMING_MS + TIMER_EARLY_MS, () => void this.#countHeals());

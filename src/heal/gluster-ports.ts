@@ -87,6 +87,8 @@ export interface GlusterPortsOptions {
 	readonly joinedPort: () => number | undefined;
 	/** A member's name according to the local glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
+	/** Whether the current mount works, but is not connected to this one of its servers. */
+	readonly isDisconnected: (server: NodeUuid) => boolean;
 	readonly family: AddressFamily;
 	readonly keys: KeyStore;
 }
@@ -164,22 +166,26 @@ export class GlusterPorts implements MountPort, BrickPort {
 		(this.family === 'inet6' ? this.#reachedIps.get(server.uuid) : undefined) ?? this.addressOf(server);
 
 	/**
-	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine. Never
-	 * rejects.
+	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine, and hung
+	 * bricks that the mount has dropped. Never rejects.
 	 */
 	readonly reachable = async ({servers}: ServerSet): Promise<ReadonlySet<NodeUuid>> => {
+		// A client of a hung brick would occupy a CPU until it times out (GLUSTER.md G55). A busy brick also responds late,
+		// but keeps its connections.
+		const {isDisconnected} = this.#options;
 		const results = await Promise.all(
-			servers.map(async server => this.#canConnect(server, CONNECT_TIMEOUT_MS)),
+			servers.map(async server => this.#canConnect(server, CONNECT_TIMEOUT_MS, isDisconnected(server.uuid))),
 		);
 		return new Set(servers.filter((_, i) => results[i]).map(({uuid}) => uuid));
 	};
 
-	async #canConnect(server: Server, timeoutMs: number): Promise<boolean> {
+	async #canConnect(server: Server, timeoutMs: number, mustRespond = false): Promise<boolean> {
 		const {keys: credentials, self} = this.#options;
 		const endpoint = {address: this.addressOf(server), port: server.port};
-		const ip = await probeBrick(endpoint, server.uuid, {credentials, self}, timeoutMs);
-		if (ip !== undefined && isAddress(ip)) this.#reachedIps.set(server.uuid, ip);
-		return ip !== undefined;
+		const reached = await probeBrick(endpoint, server.uuid, {credentials, self}, timeoutMs);
+		if (reached === undefined) return false;
+		if (isAddress(reached.ip)) this.#reachedIps.set(server.uuid, reached.ip);
+		return reached.hasResponded || !mustRespond;
 	}
 
 	/** Generates this node's client volfile for a server set, which `hfs_config volfile` also prints. */
@@ -491,9 +497,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	readonly removeHiddenLinks = removeHiddenLinks;
 
-	async countHeals(set: ServerSet, among?: ReadonlySet<NodeUuid>): Promise<HealSummary> {
-		const servers = set.servers.filter(({uuid}) => among?.has(uuid) ?? true);
-		const reachable = await this.reachable({...set, servers});
+	async countHeals(set: ServerSet): Promise<HealSummary> {
+		const reachable = await this.reachable(set);
 		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
 		// still use this replica as its heal source.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};

@@ -167,12 +167,8 @@ export interface BrickPort {
 	hasDirtyEntries(directory: string): Promise<boolean>;
 	/** Removes the links that heals have left outside the brick's tree. Returns whether its link counts are right now. */
 	removeHiddenLinks(directory: string, filesystemId: string, isHealed?: boolean): Promise<boolean>;
-	/**
-	 * Counts pending heals and entries in split brain.
-	 * @param among The servers of a working mount. The others are not contacted and count as unreachable, because a
-	 *   hung one would make the count time out and occupy a CPU until then (GLUSTER.md G55).
-	 */
-	countHeals(set: ServerSet, among?: ReadonlySet<NodeUuid>): Promise<HealSummary>;
+	/** Counts pending heals and entries in split brain. */
+	countHeals(set: ServerSet): Promise<HealSummary>;
 }
 
 /** Fills a joining server's brick with a copy of another brick (ADR-0094). Without a copy, self-heal fills it. */

@@ -35,6 +35,10 @@ export type ProbeResult =
 export const isFullyConnected = (probe: ProbeResult | undefined, set: ServerSet): boolean =>
 	probe?.kind === 'seen' && set.servers.every(({uuid}) => probe.view.up.has(uuid));
 
+/** Whether the probe succeeded, and `server` is one of the mount's servers but not connected. */
+export const isDisconnected = (probe: ProbeResult | undefined, server: NodeUuid): boolean =>
+	probe?.kind === 'seen' && hasServer(probe.view.mounted, server) && !probe.view.up.has(server);
+
 /** Returns the servers that a probe has found connected or, if the mount fails, reachable; undefined if it shows neither. */
 export const listConnected = (probe: ProbeResult | undefined): ReadonlySet<NodeUuid> | undefined => {
 	if (probe?.kind === 'failed') return probe.reachable;
@@ -147,11 +151,7 @@ export class BrickWatch {
 	/** Call once per tick. Only a mount that has quorum through the other servers is evidence about the local brick. */
 	update(node: BrickWatchInput): void {
 		const {self, probe, ports, mustKeepBrickStopped} = node;
-		const isMissing =
-			!mustKeepBrickStopped &&
-			probe?.kind === 'seen' &&
-			hasServer(probe.view.mounted, self) &&
-			!probe.view.up.has(self);
+		const isMissing = !mustKeepBrickStopped && isDisconnected(probe, self);
 		const nowMs = ports.now();
 		this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined;
 		this.#isStuck = this.#missingSinceMs !== undefined && nowMs - this.#missingSinceMs >= times.stuckMs;

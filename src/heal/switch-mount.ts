@@ -171,11 +171,12 @@ const mountAndVerify = async (
 	for (;;) {
 		const watch = new QuorumWatch();
 		const mount = await node.ports.mounts.mount(set);
-		// A busy brick also answers late, so a handshake gets as long as a probe.
-		const handshakesDueMs = node.ports.now() + times.probeTimeoutMs;
+		let waitedMs = 0;
 		// Without a working mount, calls wait for this one, so it must not wait for a server that is off or hangs.
 		const aborts = startInterval(node.ports, times.busyTickMs, () => {
-			if (node.probe?.kind !== 'seen') mount.abortConnects?.(node.ports.now() >= handshakesDueMs);
+			waitedMs += times.busyTickMs;
+			// A busy brick also answers late, so a handshake gets the timeout of a probe.
+			if (node.probe?.kind !== 'seen') mount.abortConnects?.(waitedMs >= times.probeTimeoutMs);
 		});
 		try {
 			const verified = await waitUntilVerified(node, mount, probe => {

@@ -202,15 +202,9 @@ export interface BlameCounts {
 }
 
 /** Counts pending heals as glfsheal does. */
-export const countBlame = (
-	client: ReplicaClient,
-	set: ServerSet,
-	among?: ReadonlySet<NodeUuid>,
-): BlameCounts => {
+export const countBlame = (client: ReplicaClient, set: ServerSet): BlameCounts => {
 	const only = new Set(set.servers.map(s => s.uuid));
-	const connectedBricks = client
-		.connectedBricks()
-		.filter(l => only.has(l.uuid) && (among?.has(l.uuid) ?? true));
+	const connectedBricks = client.connectedBricks().filter(l => only.has(l.uuid));
 	if (connectedBricks.length === 0) throw new NotConnected('no brick could count pending heals');
 	const pending = new Set<string>();
 	let entries = 0;

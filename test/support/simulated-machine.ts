@@ -181,7 +181,7 @@ export class SimulatedMachine {
 			hasDirtyEntries: async () => Promise.resolve(false),
 			removeHiddenLinks: async () => Promise.resolve(true),
 			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
-			countHeals: async (set, among): Promise<HealSummary> => countBlame(client(set, this.uuid), set, among),
+			countHeals: async (set): Promise<HealSummary> => countBlame(client(set, this.uuid), set),
 		};
 	}
 

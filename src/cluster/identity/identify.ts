@@ -6,7 +6,7 @@ import {connectTls, type Endpoint} from '../../membership/keys/tls-client.ts';
 import {decodeJson} from '../../membership/decode.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
-import {realClock} from '../../system/util/wait.ts';
+import {startConnectTimer} from '../../system/util/wait.ts';
 import {
 	type IdentifyReply,
 	identifyReplySchema,
@@ -41,7 +41,7 @@ export const identifyEndpoint = async (
 	expected?: ExpectedNode,
 ): Promise<Identification> => {
 	const timeout = new AbortController();
-	const startTimer = (ms: number) => realClock.after(ms, () => timeout.abort());
+	const startTimer = (ms: number) => startConnectTimer(ms, () => timeout.abort());
 	const cancelTimer = startTimer(IDENTIFY_TIMEOUT_MS);
 	const cancelConnectTimer = startTimer(expected?.connectTimeoutMs ?? IDENTIFY_TIMEOUT_MS);
 	try {

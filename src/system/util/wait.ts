@@ -75,6 +75,24 @@ export const startInterval = (clock: Clock, ms: number, action: () => void): Tim
 	return timer;
 };
 
+/** Name resolution and a connection each need a turn of the event loop. */
+const CONNECT_TICKS = 5;
+
+/**
+ * Calls `action` after `ms` milliseconds, or later if this process was blocked or not scheduled meanwhile. A plain timer
+ * would then fire before a completed connection is seen, so the time is counted in ticks.
+ * @returns A function that cancels the timer.
+ */
+export const startConnectTimer = (ms: number, action: () => void): (() => void) => {
+	let ticks = 0;
+	const timer = startInterval(realClock, Math.max(1, Math.ceil(ms / CONNECT_TICKS)), () => {
+		if (++ticks < CONNECT_TICKS) return;
+		timer.stop();
+		action();
+	});
+	return () => timer.stop();
+};
+
 /** Returns a signal that aborts after `ms` milliseconds of real time. It does not keep the process alive. */
 export const abortAfter = (ms: number): AbortSignal => AbortSignal.timeout(ms);
 
