@@ -81,9 +81,9 @@ nativeTest(NEEDS, 'a removal has reached the brick from which its writer is cut 
 	await writer.cut(server);
 	await waitForSentinel(writer, 'degraded', true);
 	// In one shell, so that no background heal has time to run between the change and the listing.
-	const listBrickAfter = async (change: string): Promise<string> =>
+	const listBrickAfter = async (change: string, list = 'echo *'): Promise<string> =>
 		writer.shell(
-			`cd ${ROOT}/cut && ${change} && cd ${server.directory}/var/lib/hekafs/bricks/*/cut && echo *`,
+			`cd ${ROOT}/cut && ${change} && cd ${server.directory}/var/lib/hekafs/bricks/*/cut && ${list}`,
 		);
 	// A lookup could copy a name back as soon as the writer makes its next change (GLUSTER.md G53).
 	t.is(await listBrickAfter('rm removed'), 'merged merged.d renamed\n');
@@ -91,9 +91,16 @@ nativeTest(NEEDS, 'a removal has reached the brick from which its writer is cut 
 	// So could the server's own lookup, during a change by a second node that lacks a brick.
 	const reachable = [cluster.host(1), cluster.host(2)];
 	for (const host of reachable) await markDirty(host, 'cut');
-	t.is(await listBrickAfter('rm -d merged merged.d'), '*\n');
+	// If the writer looks the restored name up first, it is in split brain, and has to await the repair (GLUSTER.md G56).
+	const listUnlessSplit = `for name in $(ls); do
+		getfattr -d -m afr -e hex ${cluster.host(1).directory}/var/lib/hekafs/bricks/*/cut/$name |
+			grep -qP '=0x.{8}(?!0{8})' || echo $name
+	done`;
+	t.is(await listBrickAfter('rm -d merged merged.d', listUnlessSplit), '');
 	for (const host of reachable) await markDirty(host, 'cut', 0);
 	await cluster.lab.healNet();
+	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);
+	for (const host of [...reachable, server]) t.is(await inBrick(host, 'ls cut'), '', host.name);
 });
 
 nativeTest(

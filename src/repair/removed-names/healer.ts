@@ -5,7 +5,8 @@
  * copies the name back from that brick. So a server that reaches all bricks looks the name up before the removal returns,
  * while the kernel's lock on the directory delays the node's next change. A second node that lacks a brick can still have
  * a change in progress, so the server also removes the file if it has returned. It leaves a file that has another name
- * to `ResurrectedFileCleaner`, since only the journals show that no user has created the name again.
+ * to `ResurrectedFileCleaner`, since only the journals show that no user has created the name again. The same
+ * applies to a restored file that is in split brain (GLUSTER.md G56).
  */
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
