@@ -92,11 +92,11 @@ nativeTest(NEEDS, 'a removal has reached the brick from which its writer is cut 
 	const reachable = [cluster.host(1), cluster.host(2)];
 	for (const host of reachable) await markDirty(host, 'cut');
 	// If the writer looks the restored name up first, it is in split brain, and has to await the repair (GLUSTER.md G56).
-	const listUnlessSplit = `for name in $(ls); do
+	const listWithoutPendingMetadata = `for name in $(ls); do
 		getfattr -d -m afr -e hex ${cluster.host(1).directory}/var/lib/hekafs/bricks/*/cut/$name |
 			grep -qP '=0x.{8}(?!0{8})' || echo $name
 	done`;
-	t.is(await listBrickAfter('rm -d merged merged.d', listUnlessSplit), '');
+	t.is(await listBrickAfter('rm -d merged merged.d', listWithoutPendingMetadata), '');
 	for (const host of reachable) await markDirty(host, 'cut', 0);
 	await cluster.lab.healNet();
 	for (const host of cluster.lab.hosts) await waitForSentinel(host, 'healthy', true);

@@ -87,7 +87,7 @@ export interface GlusterPortsOptions {
 	readonly joinedPort: () => number | undefined;
 	/** A member's name according to the local glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
-	/** Whether the current mount works, but is not connected to this one of its servers. */
+	/** Whether the current mount works, and includes `server` but is not connected to it. */
 	readonly isDisconnected: (server: NodeUuid) => boolean;
 	readonly family: AddressFamily;
 	readonly keys: KeyStore;
@@ -167,7 +167,7 @@ export class GlusterPorts implements MountPort, BrickPort {
 
 	/**
 	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine, and hung
-	 * bricks that the mount has dropped. Never rejects.
+	 * bricks from which the mount has disconnected. Never rejects.
 	 */
 	readonly reachable = async ({servers}: ServerSet): Promise<ReadonlySet<NodeUuid>> => {
 		// A client of a hung brick would occupy a CPU until it times out (GLUSTER.md G55). A busy brick also responds late,
@@ -179,13 +179,13 @@ export class GlusterPorts implements MountPort, BrickPort {
 		return new Set(servers.filter((_, i) => results[i]).map(({uuid}) => uuid));
 	};
 
-	async #canConnect(server: Server, timeoutMs: number, mustRespond = false): Promise<boolean> {
+	async #canConnect(server: Server, timeoutMs: number, needsHandshake = false): Promise<boolean> {
 		const {keys: credentials, self} = this.#options;
 		const endpoint = {address: this.addressOf(server), port: server.port};
 		const reached = await probeBrick(endpoint, server.uuid, {credentials, self}, timeoutMs);
 		if (reached === undefined) return false;
 		if (isAddress(reached.ip)) this.#reachedIps.set(server.uuid, reached.ip);
-		return reached.hasResponded || !mustRespond;
+		return reached.isHandshakeComplete || !needsHandshake;
 	}
 
 	/** Generates this node's client volfile for a server set, which `hfs_config volfile` also prints. */

@@ -173,18 +173,18 @@ const mountAndVerify = async (
 		const mount = await node.ports.mounts.mount(set);
 		let waitedMs = 0;
 		// Without a working mount, calls wait for this one, so it must not wait for a server that is off or hangs.
-		const aborts = startInterval(node.ports, times.busyTickMs, () => {
+		const abortTimer = startInterval(node.ports, times.busyTickMs, () => {
 			waitedMs += times.busyTickMs;
 			// A busy brick also answers late, so a handshake gets the timeout of a probe.
 			if (node.probe?.kind !== 'seen') mount.abortConnects?.(waitedMs >= times.probeTimeoutMs);
 		});
 		try {
 			const verified = await waitUntilVerified(node, mount, probe => {
-				// A client that responds waits for no server.
-				if (probe.kind !== 'silent') aborts.stop();
+				// The client responds only after its first connection attempts have ended (GLUSTER.md G5).
+				if (probe.kind !== 'silent') abortTimer.stop();
 				watch.recordProbe(probe);
 				return watch.isBack || cancel?.aborted === true;
-			}).finally(() => aborts.stop());
+			}).finally(() => abortTimer.stop());
 			if (verified.verdict.kind !== 'unknown' || cancel?.aborted === true) return {...verified, mount};
 		} catch (error) {
 			await mount.end();

@@ -16,7 +16,7 @@ export const probeBrick = async (
 	server: NodeUuid,
 	{credentials, self}: {readonly credentials: Credentials; readonly self: NodeUuid},
 	timeoutMs: number,
-): Promise<{readonly ip: string; readonly hasResponded: boolean} | undefined> => {
+): Promise<{readonly ip: string; readonly isHandshakeComplete: boolean} | undefined> => {
 	const timeout = new AbortController();
 	const cancelTimer = startConnectTimer(timeoutMs, () => timeout.abort());
 	let ip: string | undefined;
@@ -27,9 +27,9 @@ export const probeBrick = async (
 		const {fingerprint} = connection;
 		const owner =
 			fingerprint === credentials.key.fingerprint ? self : credentials.keyring.findOwner(fingerprint);
-		return owner === server ? {ip: connection.ip, hasResponded: true} : undefined;
+		return owner === server ? {ip: connection.ip, isHandshakeComplete: true} : undefined;
 	} catch {
-		return timeout.signal.aborted && ip !== undefined ? {ip, hasResponded: false} : undefined;
+		return timeout.signal.aborted && ip !== undefined ? {ip, isHandshakeComplete: false} : undefined;
 	} finally {
 		cancelTimer();
 	}

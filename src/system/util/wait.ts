@@ -76,17 +76,18 @@ export const startInterval = (clock: Clock, ms: number, action: () => void): Tim
 };
 
 /** Name resolution and a connection each need a turn of the event loop. */
-const CONNECT_TICKS = 5;
+const CONNECT_TIMER_STEPS = 5;
 
 /**
  * Calls `action` after `ms` milliseconds, or later if this process was blocked or not scheduled meanwhile. A plain timer
- * would then fire before a completed connection is seen, so the time is counted in ticks.
+ * would then fire before a completed connection is seen, so the delay is split into steps, between which the event loop
+ * polls the sockets.
  * @returns A function that cancels the timer.
  */
 export const startConnectTimer = (ms: number, action: () => void): (() => void) => {
-	let ticks = 0;
-	const timer = startInterval(realClock, Math.max(1, Math.ceil(ms / CONNECT_TICKS)), () => {
-		if (++ticks < CONNECT_TICKS) return;
+	let steps = 0;
+	const timer = startInterval(realClock, Math.max(1, Math.ceil(ms / CONNECT_TIMER_STEPS)), () => {
+		if (++steps < CONNECT_TIMER_STEPS) return;
 		timer.stop();
 		action();
 	});

@@ -23,5 +23,5 @@ test('finds a hung brick reachable, also if the probing process is blocked beyon
 		TIMEOUT_MS,
 	);
 	Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2 * TIMEOUT_MS);
-	t.deepEqual(await probe, {ip: address, hasResponded: false});
+	t.deepEqual(await probe, {ip: address, isHandshakeComplete: false});
 });
