@@ -199,6 +199,8 @@ export const deploy = async (
 
 	const {id} = (await commitAndPrint(context, report, proposal, verb, message)).note!;
 	if (!wait) return {...NO_DEPLOYMENT, id};
+	// The first report can take many seconds, as when a node has just failed.
+	if (context.terminal.errIsTerminal) context.terminal.err('Waiting for the hooks.\n');
 	const own = await waitForHooks(interruptible(), report, {
 		id,
 		path,
