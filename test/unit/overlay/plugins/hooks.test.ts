@@ -263,6 +263,10 @@ test('only a change of content clears the failure of a node that does not respon
 	turn.respond(NODE_B, {activeMs: 0, hasFailed: true, ticket: 0});
 	hooks.recordScan(pathMap([['f', '1 20 644 0 0 bad=']]), 0);
 	t.deepEqual(turn.stoppedBy, [NODE_B]);
+	for (const isForced of [false, true]) {
+		void hooks.all[0]!.requestRun(isForced, 0);
+		t.is(turn.isStopped, !isForced, 'only a forced run ignores the stopped rollout');
+	}
 	hooks.recordScan(pathMap([['f', '1 30 644 0 0 good=']]), 0);
 	t.deepEqual(turn.stoppedBy, []);
 });
