@@ -21,8 +21,8 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 	await h3.writeFile(`${ROOT}/missed-by-h1`, '');
 	await stopHekafsd(cluster.daemon(h2));
 	await waitForReasonLine(h3, 'no-quorum');
-	// No heal omits a server before every brick has recorded that.
-	await h1.shell(`chattr +i ${INDICES}`);
+	// No heal omits a server before every brick has recorded that. h1's brick needs this directory in order to start.
+	await h3.shell(`chattr +i ${INDICES}`);
 	try {
 		await cluster.start(h1);
 		assert.match(await waitForReasonLine(h3, 'no-healed-quorum'), /h1 may lack changes, and h2 is down/);
@@ -34,7 +34,7 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 		await h3.writeFile(`${ROOT}/missed-by-h2`, '');
 		await stopHekafsd(cluster.daemon(h3));
 	} finally {
-		await h1.shell(`chattr -i ${INDICES}`);
+		await h3.shell(`chattr -i ${INDICES}`);
 	}
 	await cluster.start(h2);
 	return listing;
