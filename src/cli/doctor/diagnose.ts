@@ -33,7 +33,6 @@ const SUPPRESSED_BY: Partial<Record<DiagnosedCode, readonly DiagnosedCode[]>> = 
 		'peer-down',
 		'port-blocked',
 		'route-blocked',
-		'brick-down',
 	],
 	// A local network fault must not lead to advice to detach another node.
 	'node-unresponsive': ['node-isolated', 'packet-loss'],
@@ -53,6 +52,7 @@ const selectRootCauses = (findings: readonly Finding[]): readonly Finding[] => {
 		.filter(({code}) => code === 'duplicate-node' || code === 'address-changed')
 		.map(({subject}) => subject);
 	return findings.filter(({code, check, subject}) => {
+		if (check === 'agreement') return true;
 		// The remedies, such as probing the machine or removing the node, would do harm.
 		if (IDENTITY_CHECKS.has(check) && misplaced.some(uuid => subject.includes(uuid))) return false;
 		// The subject of the local hekafsd is the host name, and no link explains why it does not respond.

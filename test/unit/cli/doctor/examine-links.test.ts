@@ -71,3 +71,16 @@ test('names two running nodes of which one reports the other as down', t => {
 	t.deepEqual(findingCodes(observe(BETA, gamma)), ['link-down', 'server-down']);
 	t.deepEqual(findingCodes(observe(withLink(BETA, LOSSY), withLink(gamma))), ['packet-loss', 'server-down']);
 });
+
+test('names the cut link for which a server has withdrawn its brick', t => {
+	const cut = reasonFor.linkDown(SET.servers[1]!, SET.servers[0]!);
+	const withdrawn = reasonFor.brickWithdrawn('its link to beta is down', 'link-failing', 10_000);
+	const gamma = {...GAMMA, report: asObserved(doctorReport({}, cut, withdrawn))};
+	t.deepEqual(findingCodes(observe(BETA, gamma)), ['link-down', 'link-down', 'brick-down']);
+});
+
+test("keeps a node's reason link-down beside a more specific finding", t => {
+	const report = asObserved(doctorReport({}, reasonFor.linkDown(SET.servers[1]!, SET.servers[0]!)));
+	const observed = observe(withLink(BETA, LOSSY), withLink({...GAMMA, report}));
+	t.deepEqual(findingCodes(observed), ['packet-loss', 'link-down']);
+});
