@@ -101,7 +101,8 @@ const CHANGES = {
 	chmod: (path: string, _other: string, step: number) => fs.chmodSync(path, 0o700 + (step % 8)),
 	/** Absolute, so that no move makes it lead out of the mount. */
 	symlink(path: string, other: string) {
-		fs.rmSync(path, {recursive: true, force: true});
+		// With `force`, rmSync reports ELOOP without its code.
+		if (fs.lstatSync(path, {throwIfNoEntry: false}) !== undefined) fs.rmSync(path, {recursive: true});
 		fs.symlinkSync(other, path);
 	},
 };
@@ -155,7 +156,8 @@ const checkRollout = async (): Promise<void> => {
 	});
 	const claims = await fc.sample(patterns, {seed, numRuns: 20});
 	fs.mkdirSync('/srv/source', {recursive: true});
-	fs.writeFileSync('/srv/source/file', `HIDDEN ${seed}`);
+	// A new file, because the plan of a replacement contains `@@`.
+	fs.writeFileSync(`/srv/source/file-${seed}`, 'HIDDEN');
 	const env = {...process.env, HEKAFS_GRANT: undefined};
 	const argv = [hfsConfigPath, 'apply', '/srv/source', 'HIDDEN', '--yes'];
 	let applying: Promise<{stdout: string}> | undefined;
