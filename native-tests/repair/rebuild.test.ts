@@ -14,7 +14,7 @@ nativeTest(
 	NEEDS,
 	'a node with a lost brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
-		await using cluster = await Cluster.startServing(bySize({small: 2, full: 3}));
+		await using cluster = await Cluster.startServing(3);
 		const [h1, last] = [cluster.host(1), cluster.lab.hosts.at(-1)!];
 		await h1.shell(
 			`mkdir ${ROOT}/d && for i in $(seq ${bySize({small: 10, full: 50})}); do echo $i > ${ROOT}/d/$i; done`,

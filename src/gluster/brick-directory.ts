@@ -132,7 +132,7 @@ export const replaceEmptyBrick = async (directory: string, complete: string): Pr
 	await syncDirectory(dirname(directory));
 };
 
-type BrickCheck =
+export type BrickCheck =
 	| {readonly kind: 'ok'}
 	| {readonly kind: 'missing'}
 	/** The directory was never prepared as a brick: perhaps its disk is not mounted. */

@@ -11,6 +11,7 @@ import {
 	shutDownSocket,
 } from '../system/posix/tcp-sockets.ts';
 import {noSpaceError} from '../system/util/replace-file.ts';
+import {type BrickCheck, checkBrick} from './brick-directory.ts';
 import {
 	isFull,
 	logRemedy,
@@ -35,8 +36,25 @@ export interface BrickOptions {
 }
 
 const NAME = 'brick';
-const LOST_REMEDY =
-	'Check that its disk is mounted. If the brick is lost, `hfs_config serve --rebuild` creates a new one.';
+
+const wrongDirectoryError = (
+	kind: Exclude<BrickCheck['kind'], 'ok'>,
+	directory: string,
+	cause?: Error,
+): HekafsError => {
+	if (kind === 'foreign')
+		return new HekafsError('HEKAFS_BRICK_FAILED', `${directory} is a brick of another filesystem`, {
+			cause,
+			remedy: 'Move that directory aside if it is not needed; this server then joins with a new one.',
+		});
+	const problem =
+		kind === 'missing' ? 'does not exist, or is not a brick' : 'is not a brick (it has no volume-id)';
+	return new HekafsError('HEKAFS_BRICK_LOST', `${directory} ${problem}`, {
+		cause,
+		remedy:
+			'Check that its disk is mounted. If the brick is lost, `hfs_config serve --rebuild` creates a new one.',
+	});
+};
 
 /**
  * Turns the log messages of a failed start into an error for the admin. The error names the log file but does not
@@ -61,21 +79,10 @@ export const explainBrickFailure = (
 			},
 		);
 	if (logMatches(/No space left on device|Disk quota exceeded/i)) return noSpaceError(directory, cause);
-	if (logMatches(/mismatching volume-id/i))
-		return new HekafsError('HEKAFS_BRICK_FAILED', `${directory} is a brick of another filesystem`, {
-			cause,
-			remedy: 'Move that directory aside if it is not needed; this server then joins with a new one.',
-		});
-	if (logMatches(/volume-id is absent/i))
-		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} is not a brick (it has no volume-id)`, {
-			cause,
-			remedy: LOST_REMEDY,
-		});
+	if (logMatches(/mismatching volume-id/i)) return wrongDirectoryError('foreign', directory, cause);
+	if (logMatches(/volume-id is absent/i)) return wrongDirectoryError('not-a-brick', directory, cause);
 	if (logMatches(/Directory '.*' doesn't exist|Failed to find parent dir .*No such file/i))
-		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} does not exist, or is not a brick`, {
-			cause,
-			remedy: LOST_REMEDY,
-		});
+		return wrongDirectoryError('missing', directory, cause);
 	if (logMatches(/Extended attribute not supported|Operation not supported/i))
 		return new HekafsError(
 			'HEKAFS_BRICK_FAILED',
@@ -108,6 +115,16 @@ const requireWritable = async (directory: string): Promise<void> => {
 				'The kernel remounts a filesystem read-only after disk errors (see dmesg). Repair it and remount it read-write.',
 		});
 	}
+};
+
+/**
+ * Checks that a directory is a writable brick of this filesystem, without starting glusterfsd.
+ * @throws The HekafsError with which `startBrick` would fail, or as `checkBrick`.
+ */
+export const requireOwnBrick = async (directory: string, filesystemId: string): Promise<void> => {
+	const {kind} = await checkBrick(directory, filesystemId);
+	if (kind !== 'ok') throw wrongDirectoryError(kind, directory);
+	await requireWritable(directory);
 };
 
 /**

@@ -90,6 +90,8 @@ export interface BrickPort {
 	checkDisk(): Promise<void>;
 	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
 	prepare(set: ServerSet): Promise<string>;
+	/** Throws as `start` would unless the directory is a writable brick of the set's filesystem. */
+	requireOwn(set: ServerSet, directory: string): Promise<void>;
 	/**
 	 * Starts glusterfsd on an existing directory under the server set's name. First stops a brick that exports another name.
 	 */
