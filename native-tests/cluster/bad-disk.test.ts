@@ -180,6 +180,8 @@ nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum n
 		await waitForReason([h1], /^server-disk-failing\tconfig server h3 /m);
 		t.deepEqual(h3.processes('--process-name brick'), [brick]);
 	}
+	// A node whose mount has hung reads its mirror until it notices the quorum, which h1 may do first.
+	await waitFor(async () => (await fetchStatus(h3)).gate.state === 'open', {what: 'h3 has a quorum'});
 	await checkReadsAndWrites(t, cluster, h3);
 	await h2.healNet();
 	await waitUntilReconnected(t, cluster);
