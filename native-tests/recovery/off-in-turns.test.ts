@@ -21,7 +21,8 @@ const stopInTurns = async (cluster: Cluster): Promise<string> => {
 	await h3.writeFile(`${ROOT}/missed-by-h1`, '');
 	await stopHekafsd(cluster.daemon(h2));
 	await waitForReasonLine(h3, 'no-quorum');
-	// No heal omits a server before every brick has recorded that. h1's brick needs this directory in order to start.
+	// The heal without h2 starts only after h1 and h3 have both written to their index directories. h1 must write there
+	// to start its brick at all, so block h3.
 	await h3.shell(`chattr +i ${INDICES}`);
 	try {
 		await cluster.start(h1);

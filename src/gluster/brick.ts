@@ -121,7 +121,7 @@ const requireWritable = async (directory: string): Promise<void> => {
  * Checks that a directory is a writable brick of this filesystem, without starting glusterfsd.
  * @throws The HekafsError with which `startBrick` would fail, or as `checkBrick`.
  */
-export const requireOwnBrick = async (directory: string, filesystemId: string): Promise<void> => {
+export const requireUsableBrick = async (directory: string, filesystemId: string): Promise<void> => {
 	const {kind} = await checkBrick(directory, filesystemId);
 	if (kind !== 'ok') throw wrongDirectoryError(kind, directory);
 	await requireWritable(directory);

@@ -7,7 +7,7 @@ import path from 'node:path';
 import {BackingPool} from '../system/backing/backing.ts';
 import {countBlame, clearBlame, isMarked, markNewBrick, unblockSymlinks} from '../gluster/blame.ts';
 import {BlameScanner} from '../gluster/blame-scanner.ts';
-import {type BrickOptions, killBrick, requireOwnBrick, startBrick, stopBrick} from '../gluster/brick.ts';
+import {type BrickOptions, killBrick, requireUsableBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
 	checkBrick,
 	makeSynchronous,
@@ -319,8 +319,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 		return path.join(this.#options.runDirectory, 'looked-through');
 	}
 
-	async requireOwn(set: ServerSet, directory: string): Promise<void> {
-		await requireOwnBrick(directory, set.filesystemId);
+	async checkDirectory(set: ServerSet, directory: string): Promise<void> {
+		await requireUsableBrick(directory, set.filesystemId);
 	}
 
 	async start(set: ServerSet, directory: string): Promise<void> {

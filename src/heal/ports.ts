@@ -91,7 +91,7 @@ export interface BrickPort {
 	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
 	prepare(set: ServerSet): Promise<string>;
 	/** Throws as `start` would unless the directory is a writable brick of the set's filesystem. */
-	requireOwn(set: ServerSet, directory: string): Promise<void>;
+	checkDirectory(set: ServerSet, directory: string): Promise<void>;
 	/**
 	 * Starts glusterfsd on an existing directory under the server set's name. First stops a brick that exports another name.
 	 */

@@ -56,7 +56,7 @@ export const prepareReturn = async (
 	if (await bricks.isRunning(set, directory)) return true;
 	await bricks.stop();
 	// A lost brick must be reported as such, and another filesystem's must not be changed.
-	await bricks.requireOwn(set, directory);
+	await bricks.checkDirectory(set, directory);
 	const records = await collectRecords(node, set);
 	if (mayHaveMissedRecord(set, [node.self, ...records.keys()])) {
 		const silent = set.servers.filter(({uuid}) => uuid !== node.self && !records.has(uuid));

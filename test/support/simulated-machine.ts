@@ -124,7 +124,7 @@ export class SimulatedMachine {
 			port: BRICK_PORT,
 			checkDisk: async () => Promise.resolve(),
 			prepare: async set => runWrite('prepare', () => this.#prepare(set)),
-			requireOwn: async () => Promise.resolve(),
+			checkDirectory: async () => Promise.resolve(),
 			start: async (set, directory) => runWrite('start brick', () => this.#start(set, directory)),
 			stop: async () =>
 				runWrite('stop brick', () => {
