@@ -1,6 +1,13 @@
 /** A config server whose brick was lost or damaged gets a new one, which is healed from the others. */
 import {createAdmin} from '../support/cluster/admin.ts';
-import {Cluster, joinAll, runHfsConfig, ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
+import {
+	Cluster,
+	joinAll,
+	runHfsConfig,
+	ROOT,
+	waitForReason,
+	waitForSentinel,
+} from '../support/cluster/cluster.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -69,3 +76,20 @@ nativeTest(
 		t.is(await h1.readFile(`${ROOT}/d/7`), 'seven\n');
 	},
 );
+
+nativeTest(NEEDS, 'a returning server does not change a brick of another filesystem', async t => {
+	await using cluster = await Cluster.startServing(3);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await stopHekafsd(cluster.daemon(h3));
+	await h1.writeFile(`${ROOT}/missed`, '');
+	await waitFor(async () => h2.shell(`ls ${BRICKS}/*/.glusterfs/indices/hekafs-in-sync`), {
+		what: 'h2 has the sync record that a returning brick copies',
+	});
+	await h3.shell(`setfattr -n trusted.glusterfs.volume-id -v 0x${'ab'.repeat(16)} ${BRICKS}/*`);
+	const listFiles = async (): Promise<string> =>
+		h3.shell(`find ${BRICKS} -type f -printf '%p %s %C@\\n' | sort`);
+	const before = await listFiles();
+	await cluster.start(h3);
+	await waitForReason([h3], /is a brick of another filesystem/);
+	t.is(await listFiles(), before);
+});
