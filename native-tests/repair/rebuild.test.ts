@@ -8,6 +8,7 @@ import {
 	waitForReason,
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
+import {waitForReasonLine} from '../support/cluster/recovery.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -16,6 +17,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const BRICKS = '/var/lib/hekafs/bricks';
+const CHANGE_VOLUME_ID = `setfattr -n trusted.glusterfs.volume-id -v 0x${'ab'.repeat(16)} ${BRICKS}/*`;
 
 nativeTest(
 	NEEDS,
@@ -85,11 +87,20 @@ nativeTest(NEEDS, 'a returning server does not change a brick of another filesys
 	await waitFor(async () => h2.shell(`ls ${BRICKS}/*/.glusterfs/indices/hekafs-in-sync`), {
 		what: 'h2 has the sync record that a returning brick copies',
 	});
-	await h3.shell(`setfattr -n trusted.glusterfs.volume-id -v 0x${'ab'.repeat(16)} ${BRICKS}/*`);
+	await h3.shell(CHANGE_VOLUME_ID);
 	const listFiles = async (): Promise<string> =>
 		h3.shell(`find ${BRICKS} -type f -printf '%p %s %C@\\n' | sort`);
 	const before = await listFiles();
 	await cluster.start(h3);
 	await waitForReason([h3], /is a brick of another filesystem/);
 	t.is(await listFiles(), before);
+});
+
+nativeTest(NEEDS, 'the only server names a brick of another filesystem', async t => {
+	await using cluster = await Cluster.startServing(1);
+	const host = cluster.host(1);
+	await stopHekafsd(cluster.daemon(host));
+	await host.shell(CHANGE_VOLUME_ID);
+	await cluster.start(host);
+	t.regex(await waitForReasonLine(host, 'brick-down'), /is a brick of another filesystem/);
 });

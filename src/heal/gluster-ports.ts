@@ -9,7 +9,6 @@ import {countBlame, clearBlame, isMarked, markNewBrick, unblockSymlinks} from '.
 import {BlameScanner} from '../gluster/blame-scanner.ts';
 import {type BrickOptions, killBrick, requireUsableBrick, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
-	checkBrick,
 	makeSynchronous,
 	prepareBrick,
 	replaceEmptyBrick,
@@ -332,8 +331,8 @@ export class GlusterPorts implements MountPort, BrickPort {
 			whileStopped: async () => {
 				// Its source has just had these repairs, which would keep writers waiting.
 				if (isNewCopy) return;
-				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
-				if ((await checkBrick(directory, set.filesystemId)).kind !== 'ok') return;
+				// No other directory may be changed. For another filesystem's brick, glusterfsd's start would only time out.
+				await this.checkDirectory(set, directory);
 				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await runOncePerBoot(this.#bootCheckFile, async () => this.dirtyFlags.markRecentAsSuspect(directory));
 				await this.dirtyFlags.clearAll(directory, inspected);
