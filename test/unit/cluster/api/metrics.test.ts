@@ -201,6 +201,14 @@ test('the example alert rules use only existing metrics', t => {
 		t.true(annotations.summary.length > 10 && annotations.description.length > 10, alert);
 });
 
+test('no example alert fires on a single sample of a gauge', t => {
+	const {groups} = parse(read('examples/prometheus/hekafs.rules.yml')) as {
+		groups: [{rules: {alert: string; expr: string; for?: string}[]}];
+	};
+	const instant = groups[0].rules.filter(rule => rule.for === undefined && !rule.expr.includes('increase('));
+	t.deepEqual(instant, []);
+});
+
 test('the example dashboard uses only existing metrics', t => {
 	const {panels} = JSON.parse(read('examples/grafana/hekafs.json')) as {
 		panels: {id: number; targets: {expr: string}[]}[];
