@@ -26,7 +26,7 @@ const instanceSchema = z.string().max(64);
 export const GRANT_ENDPOINTS = {
 	/** The first request of every connection. Streams a `SessionUpdate` per line, at once and after each change. */
 	'/v1/grant/session': {access: 'read', kind: 'stream', request: z.object({}), cost: 5},
-	/** Streams batches with a `FeedHeader`, starting from a release. Without `instance`, the follower is not listed. */
+	/** Streams batches with a `FeedHeader`, starting from `FeedHeader.version`. Without `instance`, the follower is not listed. */
 	'/v1/grant/follow': {
 		access: 'read',
 		kind: 'stream',

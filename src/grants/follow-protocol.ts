@@ -16,7 +16,9 @@ export interface HookQuestion {
 export interface FeedHeader {
 	/** Identifies the state after the batch. It depends only on the granted files, and is the same on all members. */
 	readonly release: string;
-	/** Whether the batch has all entries. Otherwise it has the changes since the follower's release. */
+	/** Like `release`, but also depends on the files' mtimes. A follower names it to get the changes since. 0.6.0 sends none. */
+	readonly version?: string | undefined;
+	/** Whether the batch has all entries. Otherwise it has the changes since the follower's version. */
 	readonly isFull?: boolean | undefined;
 	readonly questions?: readonly HookQuestion[] | undefined;
 }

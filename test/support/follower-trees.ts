@@ -1,14 +1,27 @@
 /** Trees as plain values, for the tests of feeds and followers. */
+import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
+import {execa} from 'execa';
 import * as fc from 'fast-check';
-import {type BatchEntry} from '../../src/store/batch/format.ts';
+import {LocalCopy} from '../../src/grants/follow/local-copy.ts';
+import {LocalTree} from '../../src/grants/follow/local-tree.ts';
+import {type BatchEntry, decodeItems, encodeEntries} from '../../src/store/batch/format.ts';
 import {assumeBytePath, type BytePath} from '../../src/system/util/byte-path.ts';
+import {systemClock} from '../../src/system/util/coalescing-clock.ts';
+import {TaskRunner} from '../../src/system/util/tasks.ts';
 
 /** By path: `directory MODE`, `file MODE CONTENT` or `symlink 777 TARGET`. A directory precedes its entries. */
 export type TreeText = Readonly<Record<string, string>>;
+
+export const SITE: TreeText = {
+	web: 'directory 755',
+	'web/a': 'file 644 1',
+	'web/sub': 'directory 755',
+	'web/sub/b': 'file 644 1',
+};
 
 export const toPaths = (...paths: string[]): BytePath[] => paths.map(assumeBytePath);
 
@@ -22,11 +35,11 @@ export const makeScratch = (t: ExecutionContext): string => {
 const locate = (root: string, path: string): Buffer =>
 	Buffer.concat([Buffer.from(`${root}/`), Buffer.from(path, 'latin1')]);
 
-/** Reads some top-level directories, which may be behind links. */
+/** Reads some top-level directories. */
 export const readTree = (root: string, tops: readonly string[]): TreeText => {
 	const visit = (path: string): Array<[string, string]> => {
 		const file = locate(root, path);
-		const stats = (tops.includes(path) ? fs.statSync : fs.lstatSync)(file, {throwIfNoEntry: false});
+		const stats = fs.lstatSync(file, {throwIfNoEntry: false});
 		if (stats === undefined) return [];
 		const mode = (stats.mode & 0o7777).toString(8);
 		if (stats.isSymbolicLink()) return [[path, `symlink ${mode} ${fs.readlinkSync(file, 'latin1')}`]];
@@ -105,3 +118,74 @@ export const arbitraryTree = (tops: readonly string[]): fc.Arbitrary<TreeText> =
 				Object.entries(tree).map(([path, text]) => [path, text === 'file 755' ? 'file 755 ' : text]),
 			);
 		});
+
+/** Stores one batch. */
+export const storeEntries = async (
+	tree: LocalTree,
+	entries: readonly BatchEntry[],
+	isFull = false,
+): Promise<void> => {
+	const update = tree.begin(isFull);
+	for (const entry of entries) update.add(entry, entry.type === 'file' ? [entry.content] : []);
+	const release = createHash('sha256').update(JSON.stringify(entries)).digest('hex');
+	await update.commit({release, version: release});
+};
+
+/** Opens a follower's directory, and stores its first copy. */
+export const openTree = async (directory: string, files: TreeText, tops = ['web']): Promise<LocalTree> => {
+	const tree = new LocalTree(directory);
+	tree.configure(toPaths(...tops));
+	await storeEntries(tree, diffTrees({}, files), true);
+	return tree;
+};
+
+/** A follower that gets its batches from the test. */
+export class FedFollower implements AsyncDisposable {
+	readonly log: string[] = [];
+	readonly copy: LocalCopy;
+	readonly #tasks = new TaskRunner(systemClock, text => this.log.push(text));
+	readonly #tops: readonly BytePath[];
+
+	constructor(directory: string, tops = ['web']) {
+		this.#tops = toPaths(...tops);
+		this.copy = new LocalCopy(new LocalTree(directory, {log: this.#tasks.log}), this.#tasks);
+	}
+
+	get status(): Record<string, unknown> {
+		return this.copy.tree.meta.readJson('status.json') as never;
+	}
+
+	/**
+	 * Stores the changes between two trees; without `before`, as a full batch.
+	 * @param whileConnected Runs after the batch, before the stream ends.
+	 */
+	async receive(
+		release: string,
+		after: TreeText,
+		before?: TreeText,
+		whileConnected?: () => Promise<unknown>,
+	) {
+		this.copy.tree.configure(this.#tops);
+		const batch = encodeEntries(diffTrees(before ?? {}, after), {release, isFull: before === undefined});
+		const items = decodeItems([batch], {entries: 1e6, bytes: 1e9});
+		for await (const _ of this.copy.receive(items, this.#tops)) await whileConnected?.();
+	}
+
+	async [Symbol.asyncDispose](): Promise<void> {
+		await this.#tasks.stop();
+		this.copy.close();
+		this.copy.tree[Symbol.dispose]();
+	}
+}
+
+/**
+ * Runs the body of a module in a new process. It has `fs`, `FedFollower`, and the values of `constants`.
+ * @param prefix A command that runs Node.js, such as unshare(1).
+ */
+export const runWithFollower = async (body: string, constants: object, prefix: readonly string[] = []) => {
+	const program = `import fs from 'node:fs'; import {FedFollower} from ${JSON.stringify(import.meta.url)};
+		const {${Object.keys(constants).join()}} = ${JSON.stringify(constants)};
+		${body}`;
+	const [file, ...args] = [...prefix, process.execPath, '--input-type=module', '-e', program];
+	return execa(file, args, {reject: false, timeout: 50_000});
+};

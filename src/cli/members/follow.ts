@@ -9,6 +9,7 @@ interface FollowFlags {
 	readonly grant?: string;
 	readonly plugins?: string;
 	readonly once?: boolean;
+	readonly allowStale?: boolean;
 }
 
 const AFTER_HELP = `
@@ -19,7 +20,7 @@ and exits with 6.
 
 Examples: follow and run hooks; fetch the files in an init container
   hfs_config follow /etc/hekafs --grant /etc/hekafs-grant --plugins /etc/hekafs.d
-  hfs_config follow /config --once`;
+  hfs_config follow /config --once --allow-stale`;
 
 /** Registers `hfs_config follow`. */
 export const registerFollow: RegisterCommand = (program, context) => {
@@ -30,9 +31,12 @@ export const registerFollow: RegisterCommand = (program, context) => {
 		.option('--grant <file>', 'the credential (default: HEKAFS_GRANT or HEKAFS_GRANT_FILE)')
 		.option('--plugins <dir>', 'run the hooks in its hooks.d (default: no hooks)', parsePath)
 		.option('--once', 'exit when the files are current')
+		.option('--allow-stale', 'with --once: if no member serves the files, accept a complete earlier copy')
 		.addHelpText('after', AFTER_HELP)
 		.action(
-			context.wrapAction(async (directory: string, {grant, plugins, once = false}: FollowFlags) => {
+			context.wrapAction(async (directory: string, flags: FollowFlags) => {
+				const {grant, plugins, once = false, allowStale = false} = flags;
+				if (allowStale && !once) throw new HekafsError('HEKAFS_USAGE', '--allow-stale needs --once');
 				if (once && plugins !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', 'give either --once or --plugins');
 				const credential = loadCredential(grant);
@@ -41,7 +45,7 @@ export const registerFollow: RegisterCommand = (program, context) => {
 						remedy: 'Give --grant FILE, or set HEKAFS_GRANT. See: hfs_config grant --help',
 					});
 				const log = (text: string): void => context.terminal.err(`${escapeControls(text)}\n`);
-				const options = {credential, directory, plugins, isOnce: once, log};
+				const options = {credential, directory, plugins, isOnce: once, allowsStale: allowStale, log};
 				// Loaded late, so that the other commands start without HTTP/2.
 				const {runFollower} = await import('../../grants/follow/run-follower.ts');
 				const release = await runFollower(options, context.signal);

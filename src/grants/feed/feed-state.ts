@@ -4,7 +4,7 @@ import {posix} from 'node:path';
 import {type BatchEntry, encodeItem} from '../../store/batch/format.ts';
 import {collectContent, type ListedFile, type TreeAccess} from '../../store/mirror/tree-reader.ts';
 import {makeChangeStamp} from '../../system/backing/read-cache.ts';
-import {errnoName, isErrno, systemError} from '../../system/posix/errno.ts';
+import {Errno, errnoName, isErrno, systemError} from '../../system/posix/errno.ts';
 import {decodeStatx, getFileType, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {
 	assumeBytePath,
@@ -21,12 +21,20 @@ import {type FeedHeader} from '../follow-protocol.ts';
 /** Small entries are sent in chunks of about this size. */
 const CHUNK_BYTES = 1 << 16;
 
+/** Replacing a file takes longer than reading it, so a name that fails this often is unreadable, and not merely busy. */
+const ATTEMPTS_MAX = 32;
+
+/** A name in a listing; undefined if it is missing. */
+type Listed = ListedFile | Errno | undefined;
+
 /** A path as a follower receives it. */
 export interface FeedEntry {
 	/** The frames of the batch entry. */
 	readonly encoded: Buffer;
 	/** Of the path, type, mode, owner and content. */
 	readonly digest: string;
+	/** The digest, and the mtime of a file. */
+	readonly version: string;
 	readonly isDirectory: boolean;
 	/** These two stay on the member. `stamp` is from `makeChangeStamp`. */
 	readonly ino: string;
@@ -35,18 +43,20 @@ export interface FeedEntry {
 	readonly crc: number | undefined;
 }
 
-/** The digest of each path. */
+/** `FeedEntry.version` of each path. */
 export type FeedManifest = ReadonlyMap<BytePath, string>;
 
 const encodeEntry = (
 	entry: Exclude<BatchEntry, {type: 'removal'}>,
-): Pick<FeedEntry, 'encoded' | 'digest' | 'isDirectory'> => {
+): Pick<FeedEntry, 'encoded' | 'digest' | 'version' | 'isDirectory'> => {
 	const hash = createHash('sha256').update(
 		JSON.stringify([entry.path, entry.type, entry.mode, entry.uid, entry.gid]),
 	);
 	if (entry.type === 'file') hash.update(entry.content);
 	if (entry.type === 'symlink') hash.update(entry.target);
-	return {encoded: encodeItem(entry), digest: hash.digest('base64'), isDirectory: entry.type === 'directory'};
+	const digest = hash.digest('base64');
+	const version = entry.type === 'file' ? `${digest}${entry.mtimeSec}.${entry.mtimeNsec} ` : digest;
+	return {encoded: encodeItem(entry), digest, version, isDirectory: entry.type === 'directory'};
 };
 
 /** The time of a directory would tell of files that were moved through it. */
@@ -59,24 +69,9 @@ const relocateTarget = (link: BytePath, target: BytePath, mountpoint: BytePath):
 	return assumeBytePath(posix.relative(`/${getParentPath(link)}`, inTree) || '.');
 };
 
-/**
- * Lists a directory, or one name in it. A name that is listed but not found is looked up again, because GlusterFS can
- * return a spurious ENOENT (GLUSTER.md G27), which must not remove a file from the followers.
- * @throws As `TreeAccess`; the system error of an entry.
- */
-const listSurely = async (
-	tree: TreeAccess,
-	path: BytePath,
-	only?: BytePath,
-): Promise<Map<BytePath, ListedFile>> => {
-	const files = new Map<BytePath, ListedFile>();
-	for (const [name, listed] of (await tree.list(path, only))?.entries ?? []) {
-		const file = isErrno(listed) ? (await tree.list(path, name))?.entries.get(name) : listed;
-		if (isErrno(file)) throw systemError(errnoName(file), joinPath(path, name));
-		if (file !== undefined) files.set(name, file);
-	}
-	return files;
-};
+/** Looks up one name. An errno stands for a name that is listed, but was not found or is damaged. */
+const lookUp = async (tree: TreeAccess, path: BytePath): Promise<Listed> =>
+	(await tree.list(getParentPath(path), getBaseName(path)))?.entries.get(getBaseName(path));
 
 /** Keeps the entries of some directories current. Their ancestors get fixed attributes, and no other entries. */
 export class FeedReader {
@@ -114,14 +109,14 @@ export class FeedReader {
 		const before = new Map(entries);
 		/** The directories that were listed, and the paths that are known to be current. */
 		const [listed, visited] = [new Set<BytePath>(), new Set<BytePath>()];
-		const visit = async (path: BytePath, file: ListedFile | undefined, isDeep: boolean): Promise<void> => {
-			const entry = file && (await this.#read(tree, path, file));
+		const visit = async (path: BytePath, file: Listed, isDeep: boolean): Promise<void> => {
+			const entry = await this.#readSurely(tree, path, file);
 			const isSameInode = entry?.ino === entries.get(path)?.ino;
 			visited.add(path);
 			if (entry === undefined) entries.delete(path);
 			else entries.set(path, entry);
 			if (entry?.isDirectory !== true || (isSameInode && !isDeep)) return;
-			for (const [name, child] of await listSurely(tree, path))
+			for (const [name, child] of (await tree.list(path))?.entries ?? [])
 				await visit(joinPath(path, name), child, true);
 			listed.add(path);
 		};
@@ -129,10 +124,7 @@ export class FeedReader {
 			for (const marked of [...paths.keys()].sort()) {
 				const path = listAncestors(marked).find(each => entries.get(each)?.isDirectory !== true) ?? marked;
 				if (visited.has(path) || listed.has(getParentPath(path))) continue;
-				const file = (await listSurely(tree, getParentPath(path), getBaseName(path))).get(getBaseName(path));
-				const isWrongType =
-					file !== undefined && this.#directories.includes(path) && getFileType(file.statx) !== S_IFDIR;
-				await visit(path, isWrongType ? undefined : file, paths.get(path) ?? true);
+				await visit(path, await lookUp(tree, path), paths.get(path) ?? true);
 			}
 		} finally {
 			// A directory precedes its entries in the map.
@@ -148,22 +140,38 @@ export class FeedReader {
 		return before.size !== entries.size || ![...visited].every(isSame);
 	}
 
-	/** Returns undefined for a device, FIFO or socket, and for a file that has vanished. */
-	async #read(tree: TreeAccess, path: BytePath, file: ListedFile): Promise<FeedEntry | undefined> {
+	/**
+	 * Reads a name. One that was listed but could not be read is looked up again, because a writer may have replaced it
+	 * meanwhile, and GlusterFS can return a spurious ENOENT (GLUSTER.md G27). Neither may remove a file from the followers.
+	 * @returns Undefined for a name that is missing, or that followers do not get.
+	 * @throws As `TreeAccess`; the system error of the name.
+	 */
+	async #readSurely(tree: TreeAccess, path: BytePath, first: Listed): Promise<FeedEntry | undefined> {
+		for (let [file, attempt] = [first, 1]; file !== undefined; attempt++) {
+			const entry = isErrno(file) ? file : await this.#read(tree, path, file);
+			if (!isErrno(entry)) return entry;
+			if (attempt === ATTEMPTS_MAX) throw systemError(errnoName(entry), path);
+			file = await lookUp(tree, path);
+		}
+		return undefined;
+	}
+
+	/** Returns ENOENT if the file vanishes before its end is read; undefined for a type that followers do not get. */
+	async #read(tree: TreeAccess, path: BytePath, file: ListedFile): Promise<FeedEntry | Errno | undefined> {
+		if (this.#directories.includes(path) && getFileType(file.statx) !== S_IFDIR) return undefined;
 		const listedStamp = makeChangeStamp(file.statx, decodeStatx(file.statx));
 		if (file.crc !== undefined)
 			for (const known of [this.entries.get(path), ...this.#findShared(path)])
 				if (known?.stamp === listedStamp && known.crc === file.crc) return known;
 		const read = getFileType(file.statx) === S_IFDIR ? undefined : await tree.read(path);
-		if (read === null && (await listSurely(tree, getParentPath(path), getBaseName(path))).size > 0)
-			throw systemError('ENOENT', path);
-		if (read === null) return undefined;
+		if (read === null) return Errno.ENOENT;
 		const {statx} = read ?? file;
 		const state = decodeStatx(statx);
 		const {ino, uid, gid, mtimeSec, mtimeNsec} = state;
 		const attributes = {path, mode: state.mode & 0o7777, uid, gid, mtimeSec, mtimeNsec};
 		const content = read === undefined ? Buffer.alloc(0) : await collectContent(read);
 		const [stamp, type] = [makeChangeStamp(statx, state), getFileType(statx)];
+		if (type === S_IFREG && content.length < state.size) return Errno.ENOENT;
 		const local = {ino, stamp, crc: stamp === listedStamp ? file.crc : undefined};
 		if (type === S_IFDIR) return {...local, ...encodeEntry({...attributes, ...NO_TIME, type: 'directory'})};
 		if (type === S_IFREG)
@@ -190,9 +198,14 @@ const joinChunks = (parts: readonly Buffer[]): readonly Buffer[] => {
 	return groups.map(group => (group.length === 1 ? group[0]! : Buffer.concat(group)));
 };
 
+const digestTexts = (texts: readonly string[]): string =>
+	createHash('sha256').update(texts.join('')).digest('hex').slice(0, 32);
+
 /** One committed state. Each batch that leads to it is encoded once for all followers. */
 export class FeedState {
+	/** See `FeedHeader`. */
 	readonly release: string;
+	readonly version: string;
 	readonly manifest: FeedManifest;
 	readonly #entries: ReadonlyArray<readonly [BytePath, FeedEntry]>;
 	readonly #batches = new Map<FeedManifest | undefined, WeakRef<readonly Buffer[]>>();
@@ -200,23 +213,23 @@ export class FeedState {
 	constructor(entries: ReadonlyMap<BytePath, FeedEntry>) {
 		// The order of reading would reveal more than the state.
 		this.#entries = [...entries].sort(([a], [b]) => (a < b ? -1 : 1));
-		this.manifest = new Map(this.#entries.map(([path, {digest}]) => [path, digest]));
-		this.release = createHash('sha256')
-			.update([...this.manifest.values()].join(''))
-			.digest('hex')
-			.slice(0, 32);
+		this.manifest = new Map(this.#entries.map(([path, {version}]) => [path, version]));
+		this.release = digestTexts(this.#entries.map(([, {digest}]) => digest));
+		this.version = digestTexts([...this.manifest.values()]);
 	}
 
 	/** Returns the batch for a follower that has `base`; without one, the batch has all entries. */
 	encodeBatch(base: FeedManifest | undefined): readonly Buffer[] {
 		let batch = this.#batches.get(base)?.deref();
 		if (batch !== undefined) return batch;
-		const header: FeedHeader = {release: this.release, isFull: base === undefined};
+		const header: FeedHeader = {release: this.release, version: this.version, isFull: base === undefined};
 		const removed = [...(base?.keys() ?? [])].filter(path => !this.manifest.has(path));
 		batch = joinChunks([
 			encodeItem({type: 'begin', header}),
 			...removed.map(path => encodeItem({type: 'removal', path})),
-			...this.#entries.flatMap(([path, {digest, encoded}]) => (base?.get(path) === digest ? [] : [encoded])),
+			...this.#entries.flatMap(([path, {version, encoded}]) =>
+				base?.get(path) === version ? [] : [encoded],
+			),
 			encodeItem({type: 'end'}),
 		]);
 		this.#batches.set(base, new WeakRef(batch));

@@ -15,7 +15,7 @@ import {type FeedEntry, type FeedManifest, FeedReader, FeedState} from './feed-s
 
 /** After this many readings, a writer that never pauses no longer delays a state. A transaction always does. */
 const ROUNDS_MAX = 3;
-/** A follower with an older release gets all files. */
+/** A follower with an older version gets all files. */
 const MANIFESTS_MAX = 8;
 
 /** Access to the tree, for one reading. */
@@ -49,7 +49,7 @@ export class Feed {
 	readonly #reader: FeedReader;
 	readonly #tasks: TaskRunner;
 	readonly #task: Task;
-	/** By release, oldest first. */
+	/** By version, oldest first. */
 	readonly #manifests = new Map<string, FeedManifest>();
 	#state: FeedState | undefined;
 	/** The paths to read, as for `FeedReader.update`. */
@@ -103,9 +103,9 @@ export class Feed {
 		return this.#reader.entries.get(path);
 	}
 
-	/** Returns the batch that takes a follower from a release to `state`. */
-	encodeBatch(release: string | null): readonly Buffer[] {
-		return this.state.encodeBatch(this.#manifests.get(release ?? ''));
+	/** Returns the batch that takes a follower from a version to `state`. */
+	encodeBatch(version: string | null): readonly Buffer[] {
+		return this.state.encodeBatch(this.#manifests.get(version ?? ''));
 	}
 
 	/**
@@ -220,12 +220,12 @@ export class Feed {
 	#publish(): void {
 		this.#isAhead = false;
 		const state = new FeedState(this.#reader.entries);
-		if (state.release === this.#state?.release) return;
+		if (state.version === this.#state?.version) return;
 		this.#state = state;
-		this.#manifests.delete(state.release);
-		this.#manifests.set(state.release, state.manifest);
-		for (const release of [...this.#manifests.keys()].slice(0, -MANIFESTS_MAX))
-			this.#manifests.delete(release);
+		this.#manifests.delete(state.version);
+		this.#manifests.set(state.version, state.manifest);
+		for (const version of [...this.#manifests.keys()].slice(0, -MANIFESTS_MAX))
+			this.#manifests.delete(version);
 		this.changed.emit();
 	}
 }

@@ -139,20 +139,20 @@ export class FollowerHub {
 		signal.addEventListener('abort', wake);
 		try {
 			await feed.sync();
-			for (let release = base; !signal.aborted;) {
+			for (let version = base; !signal.aborted;) {
 				if (stream.error !== undefined) throw stream.error;
 				if (stream.chunks.length > 0) {
 					stream.sentMs = this.#now();
 					yield stream.chunks.pop()!;
-				} else if (release !== feed.state.release) {
-					[stream.chunks, release, stream.needsHeartbeat] = [
-						feed.encodeBatch(release).toReversed(),
-						feed.state.release,
+				} else if (version !== feed.state.version) {
+					[stream.chunks, version, stream.needsHeartbeat] = [
+						feed.encodeBatch(version).toReversed(),
+						feed.state.version,
 						false,
 					];
 				} else if (stream.needsHeartbeat || stream.questions.length > 0) {
 					[stream.chunks, stream.needsHeartbeat] = [
-						[encodeNotice({release, questions: stream.questions.splice(0)})],
+						[encodeNotice({release: feed.state.release, questions: stream.questions.splice(0)})],
 						false,
 					];
 				} else await new Promise<void>(resolve => (stream.wake = resolve));

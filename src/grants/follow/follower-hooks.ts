@@ -4,6 +4,7 @@ import {type HookResultsReply, HookService, type HookSource} from '../../deploy/
 import {type TurnPeers} from '../../deploy/hooks/hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {DirectoryReader, type TreeAccess} from '../../store/mirror/tree-reader.ts';
+import {joinPath} from '../../system/util/byte-path.ts';
 import {type TaskRunner} from '../../system/util/tasks.ts';
 import {type GrantBody} from '../endpoints.ts';
 import {type HookQuestion} from '../follow-protocol.ts';
@@ -20,11 +21,11 @@ export interface FollowerHooksOptions extends Pick<HookSource, 'viewChanged' | '
 	readonly changed: () => void;
 }
 
-/** Hides whatever else is beside the top-level directories. */
-const openTree = ({root, names}: LocalTree): TreeAccess => {
-	const reader = new DirectoryReader(root);
+/** Hides whatever is not in the release, such as a cache that a service writes there. */
+const openTree = (tree: LocalTree): TreeAccess => {
+	const reader = new DirectoryReader(tree.directory);
 	return {
-		list: async (path, select) => reader.list(path, select ?? (name => path !== '' || names.includes(name))),
+		list: async (path, select) => reader.list(path, select ?? (name => tree.has(joinPath(path, name)))),
 		read: async (path, limitBytes) => reader.read(path, limitBytes),
 	};
 };
@@ -38,12 +39,12 @@ export class FollowerHooks {
 		this.#service = new HookService(
 			{
 				plugins,
-				state: tree.meta,
+				state: tree.meta.path,
 				source: {
 					...options,
 					root: tree.directory,
 					open: async () => Promise.resolve(openTree(tree)),
-					// A scan that overlaps a switch finds another view.
+					// A scan that overlaps an update finds another view.
 					isBarred: async () => Promise.resolve(false),
 				},
 				tasks,

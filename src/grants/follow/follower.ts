@@ -39,6 +39,31 @@ export interface FollowOptions {
 
 const NO_HOOKS: HookResultsReply = {isComplete: true, results: []};
 
+/** Erases the files, and returns the error to report. It names the revocation whatever becomes of the files. */
+const eraseRevoked = (copy: LocalCopy): HekafsError => {
+	const {directory} = copy.tree;
+	let failure: {cause?: unknown; left: readonly string[]};
+	try {
+		failure = {left: copy.erase('the grant was revoked')};
+	} catch (cause) {
+		failure = {cause, left: [directory]};
+	}
+	const {cause, left} = failure;
+	if (left.length === 0)
+		return new HekafsError(
+			'HEKAFS_KEY_REVOKED',
+			`the grant was revoked, so its files in ${directory} were erased`,
+		);
+	return new HekafsError(
+		'HEKAFS_KEY_REVOKED',
+		`the grant was revoked, but files remain in ${left.join(', ')}`,
+		{
+			cause,
+			remedy: 'Remove them as root.',
+		},
+	);
+};
+
 export class Follower {
 	readonly #options: FollowOptions;
 	readonly #instance: string;
@@ -55,7 +80,7 @@ export class Follower {
 
 	constructor(options: FollowOptions) {
 		this.#options = options;
-		this.#instance = options.copy.tree.instance;
+		this.#instance = options.copy.tree.meta.instance;
 		const atLeastEveryMs = (): number => (this.#questions.size > 0 ? ANSWER_POLL_MS : Infinity);
 		this.#reports = options.tasks.run(
 			'report to the member',
@@ -89,11 +114,7 @@ export class Follower {
 		} catch (error) {
 			if (getErrorCode(error) !== 'HEKAFS_KEY_REVOKED') throw error;
 			await this.#hooks?.stop();
-			copy.erase('the grant was revoked');
-			throw new HekafsError(
-				'HEKAFS_KEY_REVOKED',
-				`the grant was revoked, so its files in ${copy.tree.directory} were erased`,
-			);
+			throw eraseRevoked(copy);
 		} finally {
 			await this.#hooks?.stop();
 		}
@@ -116,7 +137,7 @@ export class Follower {
 			await this.#receive(session, signal);
 		} catch (error) {
 			// The member sees for itself that a connection has ended, but not why the files cannot be stored.
-			const isLocal = getErrorCode(error) === undefined || getErrorCode(error) === 'HEKAFS_REFUSED';
+			const isLocal = [undefined, 'HEKAFS_REFUSED', 'HEKAFS_NO_SPACE'].includes(getErrorCode(error));
 			if (isLocal && !signal.aborted) await this.#report(describeErrorInline(error));
 			throw error;
 		} finally {
@@ -138,7 +159,8 @@ export class Follower {
 			cancel.abort(new HekafsError('HEKAFS_CONFLICT', 'the files were changed locally')),
 		);
 		const reportSoon = mergeCalls(tasks.clock, REPORT_DELAY_MS, this.#reports.wake);
-		const request = {instance: isOnce ? undefined : this.#instance, release: copy.release};
+		const request = {instance: isOnce ? undefined : this.#instance, release: copy.version};
+		const formerRelease = copy.release;
 		async function* readChunks(): AsyncGenerator<Buffer> {
 			for await (const chunk of session.stream('/v1/grant/follow', request, cancel.signal)) {
 				yield chunk;
@@ -161,7 +183,7 @@ export class Follower {
 					this.#reports.wake();
 					onCurrent?.();
 				}
-				if (release !== (previous ?? request.release)) tasks.log(`switched to release ${release}`);
+				if (release !== (previous ?? formerRelease)) tasks.log(`switched to release ${release}`);
 				if (release !== previous) reportSoon();
 				previous = release;
 				if (this.#view?.revision !== copy.revision) {
@@ -184,7 +206,7 @@ export class Follower {
 
 	#accept(question: HookQuestion): void {
 		// The question of a purge.
-		if (question.path === undefined && question.run === undefined) this.#options.copy.removeReplaced();
+		if (question.path === undefined && question.run === undefined) this.#options.copy.tree.purge();
 		this.#questions.set(question.id, question);
 		this.#reports.wake();
 	}

@@ -1,46 +1,33 @@
-/** A follower's directory over time: stores batches, notices local edits, and tells scripts its state. */
-import {type FSWatcher, readFileSync, watch} from 'node:fs';
+/** A follower's directory over time: stores batches, reverts local edits, and tells scripts its state. */
 import {type BatchEntry, type BatchItem} from '../../store/batch/format.ts';
-import {HekafsError} from '../../system/errors.ts';
-import {ignoreSystemError} from '../../system/posix/errno.ts';
+import {describeErrorInline, HekafsError} from '../../system/errors.ts';
+import {getSystemCode, ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath, isWithin, pathToBytes} from '../../system/util/byte-path.ts';
-import {limitDutyCycle, type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
-import {mergeCalls} from '../../system/util/wait.ts';
+import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
+import {TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type FeedHeader} from '../follow-protocol.ts';
-import {type LocalTree, type TreeUpdate} from './local-tree.ts';
-import {LocalEditError} from './staged-tree.ts';
+import {EDITS_NAME} from './edit-store.ts';
+import {EditWatcher} from './edit-watcher.ts';
+import {LocalEditError} from './local-files.ts';
+import {type Differences, type LocalTree, type TreeUpdate} from './local-tree.ts';
+import {META_NAME} from './meta-directory.ts';
 
 const STATUS_FILE = 'status.json';
-/** How long a former state stays readable for a program that was inside it at the switch. */
-const GRACE_MS = 1000;
-/** inotify(7) misses writes through a mapping or another link, so the files are also scanned at this interval. */
-const SCAN_EVERY_MS = 60_000;
-const EDITS_SHOWN = 10;
+const PATHS_SHOWN = 10;
 
 /** The content of `.hekafs/status.json` (docs/guides/FOLLOWER.md). Times are in ISO 8601. */
 interface FollowerStatus {
 	/** Null while the files are no state of the cluster: before the first copy, and after a local edit. */
 	release: string | null;
+	/** Whether the files are between `release` and the next one. */
+	isUpdating: boolean;
 	/** When a member has last confirmed that the release is current. */
 	contactAt: string | null;
 	member: string | null;
 	problem: string | null;
-	lastEdit: {readonly at: string; readonly paths: readonly string[]} | null;
-	/** From `LocalTree.computeDigest`. At a start, it shows whether the files are still the release. */
-	digest: string | null;
+	/** `copy` is the directory that has the edited files, once they are reverted. */
+	lastEdit: {readonly at: string; readonly paths: readonly string[]; readonly copy?: string} | null;
 }
-
-/** Reads a JSON file of the follower; undefined if it is missing, or a power cut has damaged it. */
-export const readSaved = (tree: LocalTree, name: string): object | undefined => {
-	try {
-		return Object(
-			JSON.parse(ignoreSystemError(() => readFileSync(`${tree.meta}/${name}`, 'utf8')) ?? ''),
-		) as object;
-	} catch (error) {
-		if (error instanceof SyntaxError) return undefined;
-		throw error;
-	}
-};
 
 const readHeader = (header: unknown): FeedHeader => {
 	// The cast is checked as far as the value is stored; the member is authenticated.
@@ -48,68 +35,83 @@ const readHeader = (header: unknown): FeedHeader => {
 	throw new HekafsError('HEKAFS_PEER_INVALID', 'invalid batch: it names no release');
 };
 
+const isGranted = (entry: BatchEntry, directories: readonly BytePath[]): boolean =>
+	directories.some(
+		each =>
+			isWithin(entry.path, each) ||
+			(entry.type === 'directory' && entry.path !== '' && isWithin(each, entry.path)),
+	);
+
+const decodePaths = (paths: readonly BytePath[]): string[] =>
+	paths.slice(0, PATHS_SHOWN).map(path => pathToBytes(path).toString());
+
+const formatPaths = (paths: readonly BytePath[]): string => {
+	const quoted = decodePaths(paths).map(path => JSON.stringify(path));
+	return (
+		quoted.join(', ') + (paths.length > quoted.length ? ` and ${paths.length - quoted.length} more` : '')
+	);
+};
+
 /** The methods throw system errors. */
 export class LocalCopy {
 	readonly tree: LocalTree;
 	/** Fires when the files are found to be no longer the release. */
 	readonly edited = new TaskEvent();
+	/** Fires when `LocalTree.isDetached` is found to be true. */
+	readonly detached = new TaskEvent();
 	readonly #status: FollowerStatus;
 	readonly #log: (text: string) => void;
-	readonly #scans: Task;
-	readonly #removals: Task;
-	readonly #scanSoon: () => void;
-	#watchers: FSWatcher[] = [];
-	#isUpdating = false;
-	/** How many former states have had their time. */
-	#expired = 0;
+	readonly #watcher: EditWatcher;
+	/** The added paths that could not be removed, so that each is logged once. */
+	readonly #unremovable = new Set<BytePath>();
+	/** What the stream is doing. Local edits are reverted only while a member confirms the release. */
+	#phase: 'disconnected' | 'receiving' | 'current' = 'disconnected';
 	/** Counts the changes of the files. */
 	revision = 0;
 
+	/** Finishes an interrupted update, and checks the files. */
 	constructor(tree: LocalTree, tasks: TaskRunner) {
 		this.tree = tree;
 		this.#log = tasks.log;
-		const empty = {release: null, contactAt: null, member: null, lastEdit: null, digest: null};
-		this.#status = {...empty, ...readSaved(tree, STATUS_FILE), problem: null};
-		if (this.release !== null && this.#status.digest !== tree.computeDigest()) {
-			this.#log('the files have changed since the last contact, and will be compared with the cluster');
-			this.#status.release = null;
-		}
-		this.#scans = tasks.run(
-			'look for local edits',
-			{atLeastEveryMs: SCAN_EVERY_MS, pauseMs: limitDutyCycle(1 / 100, 10 * SCAN_EVERY_MS)},
-			() => this.#scan(),
-		);
-		this.#scanSoon = mergeCalls(tasks.clock, GRACE_MS / 2, this.#scans.wake);
-		const removalSchedule = {
-			atLeastEveryMs: () => (tree.replacedCount > 0 ? GRACE_MS : Infinity),
-			pauseMs: GRACE_MS,
-		};
-		this.#removals = tasks.run('remove former states', removalSchedule, () => {
-			this.removeReplaced(this.#expired);
-			this.#expired = tree.replacedCount;
-		});
-		this.#scanSoon();
+		const saved: Partial<FollowerStatus> = tree.meta.readJson(STATUS_FILE) ?? {};
+		const {contactAt = null, member = null, lastEdit = null} = saved;
+		this.#status = {release: null, isUpdating: false, contactAt, member, problem: null, lastEdit};
+		this.#finishInterrupted();
+		this.#status.release = tree.state?.release ?? null;
+		if (tree.state !== undefined) this.#checkRelease(tree.scan());
+		this.setStatus({});
+		const isUpdating = (): boolean => this.#phase === 'receiving';
+		this.#watcher = new EditWatcher({tree, tasks, isUpdating, onScan: found => this.#onScan(found)});
 	}
 
 	get release(): string | null {
 		return this.#status.release;
 	}
 
-	/** Whether a member has ever confirmed the files. */
-	get hasFiles(): boolean {
-		return this.#status.digest !== null;
+	/** What a member needs to send only the changes; null if it must send all files. */
+	get version(): string | null {
+		return this.release === null ? null : (this.tree.state?.version ?? null);
 	}
 
-	/** Updates the status file. A full disk must not hide the error that it causes elsewhere, so a failure is ignored. */
+	/** Returns the release of which the disk has every file, though perhaps with local edits; null if there is none. */
+	findCompleteRelease(): string | null {
+		const {state} = this.tree;
+		return (
+			this.release ?? (state !== undefined && this.tree.scan().missing.length === 0 ? state.release : null)
+		);
+	}
+
+	/** Updates the status file. A broken disk must not hide the error that it causes elsewhere, so a failure is ignored. */
 	setStatus(changes: Partial<FollowerStatus>): void {
 		const text = `${JSON.stringify(Object.assign(this.#status, changes), undefined, '\t')}\n`;
-		ignoreSystemError(() => this.tree.writeFile(STATUS_FILE, text));
+		ignoreSystemError(() => this.tree.meta.writeStatus(STATUS_FILE, text));
 	}
 
 	/**
 	 * Stores the batches of a stream, and yields the header of each once its state is in place.
 	 * @param directories Those of the grant.
-	 * @throws LocalEditError, after which `release` is null; HekafsError HEKAFS_PEER_INVALID; the errors of `items`.
+	 * @throws LocalEditError, after which `release` is null; HekafsError HEKAFS_PEER_INVALID or HEKAFS_NO_SPACE; the
+	 *   errors of `items`.
 	 */
 	async *receive(
 		items: AsyncIterable<BatchItem>,
@@ -118,104 +120,120 @@ export class LocalCopy {
 		let header!: FeedHeader;
 		let update: TreeUpdate | undefined;
 		let pending: [entry: BatchEntry, chunks: Uint8Array[]] | undefined;
-		const begin = (isFull: boolean): TreeUpdate => {
-			// A full batch also reverts the edits that have not been noticed yet.
-			if (isFull) this.#noteEdits(this.tree.scan());
-			this.#isUpdating = true;
-			return this.tree.begin(isFull);
-		};
 		try {
 			for await (const item of items) {
 				if (item.type === 'data') {
 					pending![1].push(item.content);
 					continue;
 				}
-				if (pending !== undefined) (update ??= begin(false)).add(...pending);
+				if (pending !== undefined) (update ??= this.tree.begin(false)).add(...pending);
 				pending = undefined;
 				if (item.type === 'begin') {
 					header = readHeader(item.header);
-					update = header.isFull === true ? begin(true) : undefined;
+					update = this.#begin(header);
 				} else if (item.type === 'end') {
 					await this.#commit(header, update);
 					yield header;
-				} else if (
-					directories.some(
-						each =>
-							isWithin(item.path, each) ||
-							(item.type === 'directory' && item.path !== '' && isWithin(each, item.path)),
-					)
-				)
-					pending = [item, item.type === 'file' ? [item.content] : []];
+				} else if (isGranted(item, directories)) pending = [item, item.type === 'file' ? [item.content] : []];
 				else throw new HekafsError('HEKAFS_PEER_INVALID', 'invalid batch: an entry is outside the grant');
 			}
 		} catch (error) {
-			if (error instanceof LocalEditError) this.#noteEdits([error.path]);
-			throw error;
+			if (this.tree.isDetached) this.detached.emit();
+			else if (error instanceof LocalEditError) this.#noteEdits([error.path]);
+			if (this.tree.state === undefined) this.setStatus({release: null, isUpdating: false});
+			throw isNoSpace(error) ? noSpaceError(`the files in ${this.tree.directory}`, error) : error;
 		} finally {
-			this.#isUpdating = false;
+			this.#phase = 'disconnected';
 			this.tree.abandon();
-			this.#removals.wake();
+			this.#reportKeptEdits();
 		}
 	}
 
-	/** See `LocalTree.removeReplaced`. */
-	removeReplaced(count?: number): void {
-		this.#expired = 0;
-		this.tree.removeReplaced(count);
-	}
-
-	/** Removes the files that came from the cluster. */
-	erase(problem: string): void {
-		this.setStatus({release: null, digest: null, lastEdit: null, problem});
-		this.tree.erase();
+	/** See `LocalTree.erase`. */
+	erase(problem: string): string[] {
+		this.setStatus({release: null, lastEdit: null, problem});
+		return this.tree.erase();
 	}
 
 	/** Call after stopping the tasks. */
 	close(): void {
-		for (const watcher of this.#watchers) watcher.close();
-		this.removeReplaced();
+		this.#watcher.close();
 	}
 
-	async #commit({release, isFull}: FeedHeader, update: TreeUpdate | undefined): Promise<void> {
+	/** After a failure, the next batch replaces the update. */
+	#finishInterrupted(): void {
+		try {
+			this.tree.finish();
+		} catch (error) {
+			if (!(error instanceof HekafsError) && getSystemCode(error) === undefined) throw error;
+			this.#status.problem = `cannot finish the interrupted update: ${describeErrorInline(error)}`;
+			this.#log(this.#status.problem);
+		}
+		this.tree.abandon();
+		this.#reportKeptEdits();
+	}
+
+	#begin({isFull}: FeedHeader): TreeUpdate | undefined {
 		// The member has sent this before the follower has found the edit.
-		if (isFull !== true && this.release === null)
+		if (this.tree.isDetached || (isFull !== true && this.release === null))
 			throw new HekafsError('HEKAFS_CONFLICT', 'the files were changed locally');
-		const hasChanged = await update?.commit();
-		this.#isUpdating = false;
-		const digest = update === undefined ? this.#status.digest : this.tree.computeDigest();
-		this.setStatus({release, digest, contactAt: new Date().toISOString(), problem: null});
-		if (update !== undefined) this.#removals.wake();
-		if (hasChanged !== true) return;
-		this.revision++;
-		this.#scanSoon();
+		// Additions during an outage are still there.
+		if (this.#phase === 'disconnected' && isFull !== true) this.#removeAdded(this.tree.scan().added);
+		this.#phase = 'receiving';
+		return isFull === true ? this.tree.begin(true) : undefined;
 	}
 
-	#scan(): void {
-		if (this.#isUpdating) {
-			this.#scanSoon();
+	async #commit(
+		{release, version = release, isFull}: FeedHeader,
+		update: TreeUpdate | undefined,
+	): Promise<void> {
+		await update?.commit({release, version}, () => {
+			this.revision++;
+			this.setStatus({isUpdating: true});
+		});
+		if (isFull === true) this.#removeAdded(this.tree.scan().added);
+		this.#reportKeptEdits();
+		this.#phase = 'current';
+		this.setStatus({release, isUpdating: false, contactAt: new Date().toISOString(), problem: null});
+		if (isFull === true) this.#watcher.check(this.tree.names);
+	}
+
+	#onScan(differences: Differences): void {
+		if (this.tree.isDetached) {
+			this.detached.emit();
 			return;
 		}
-		for (const watcher of this.#watchers) watcher.close();
-		// Before the scan, which then finds the changes made in the meantime. A directory that cannot be watched is still scanned.
-		this.#watchers = [
-			...new Set([this.tree.directory, this.tree.root]),
-			...this.tree.listDirectories(),
-		].flatMap(
-			directory =>
-				ignoreSystemError(() =>
-					watch(directory, {persistent: false}, this.#scanSoon).on('error', this.#scanSoon),
-				) ?? [],
-		);
-		const edited = this.tree.scan();
-		this.#noteEdits(edited);
-		if (edited.length > 0) this.edited.emit();
+		if (this.release === null) return;
+		if (!this.#checkRelease(differences)) this.edited.emit();
+		else if (this.#phase === 'current') this.#removeAdded(differences.added);
 	}
 
-	#noteEdits(edited: readonly BytePath[]): void {
-		if (edited.length === 0) return;
-		const paths = edited.slice(0, EDITS_SHOWN).map(path => pathToBytes(path).toString());
-		const more = edited.length > paths.length ? ` and ${edited.length - paths.length} more` : '';
-		this.#log(`reverting a local edit of ${paths.map(path => JSON.stringify(path)).join(', ')}${more}`);
-		this.setStatus({release: null, lastEdit: {at: new Date().toISOString(), paths}});
+	/** @returns Whether the files of the release are as the follower has written them. */
+	#checkRelease({missing, changed}: Differences): boolean {
+		if (missing.length + changed.length === 0) return true;
+		this.#noteEdits([...changed, ...missing]);
+		return false;
+	}
+
+	#noteEdits(paths: readonly BytePath[]): void {
+		this.#log(`reverting a local edit of ${formatPaths(paths)}`);
+		this.setStatus({release: null, lastEdit: {at: new Date().toISOString(), paths: decodePaths(paths)}});
+	}
+
+	/** Added files leave the release intact, so they need no transfer, and those that must stay delay nothing. */
+	#removeAdded(added: readonly BytePath[]): void {
+		const left = added.filter(path => !this.tree.removeAdded(path) && !this.#unremovable.has(path));
+		for (const path of left) this.#unremovable.add(path);
+		if (left.length > 0)
+			this.#log(`ignoring ${formatPaths(left)}: not in the release, but this user cannot remove it`);
+		this.#reportKeptEdits();
+	}
+
+	#reportKeptEdits(): void {
+		const kept = this.tree.edits.closeSet();
+		if (kept === undefined) return;
+		const copy = `${this.tree.directory}/${META_NAME}/${EDITS_NAME}/${kept.name}`;
+		this.#log(`moved the local version of ${formatPaths(kept.paths)} to ${copy}`);
+		this.setStatus({lastEdit: {at: kept.name, paths: decodePaths(kept.paths), copy}});
 	}
 }

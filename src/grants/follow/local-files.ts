@@ -1,56 +1,73 @@
-/** Describes and removes a follower's files. Local users may own the directories, and change them at any time. */
+/** Describes, syncs and removes a follower's files. Local users may own the directories, and change them at any time. */
 import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
-import {isRootWith} from '../../system/posix/capabilities.ts';
+import {entryPath, ResolvedPath} from '../../system/backing/beneath.ts';
+import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
 import {S_IFDIR, S_IFMT} from '../../system/posix/statx.ts';
 import {assumeBytePath, type BytePath, joinPath, pathToBytes} from '../../system/util/byte-path.ts';
-
-/** Whether this process gives files their owners. Otherwise they all belong to its user. */
-export const SETS_OWNERS = isRootWith('CAP_CHOWN');
+import {withFile} from '../../system/util/replace-file.ts';
 
 const CHUNK_BYTES = 1 << 16;
 
-/** A name on the local disk. */
-export interface LocalEntry {
+/** A file on the disk is not the one that the follower has written. */
+export class LocalEditError extends HekafsError {
+	readonly path: BytePath;
+
+	constructor(path: BytePath) {
+		super('HEKAFS_CONFLICT', 'the files were changed locally');
+		this.path = path;
+	}
+}
+
+/** What a release says about a path. */
+export interface FileState {
 	/** The type and the permission bits. */
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
 	/** The digest of a file's content, or a link's target. Empty for other types. */
 	readonly content: string;
-	/** Changes when a file is replaced or written, but not when it gets another link. */
-	readonly identity: string;
-	readonly ctimeMs: number;
 }
 
-/** By path. A directory precedes its entries. */
-export type LocalEntries = ReadonlyMap<BytePath, LocalEntry>;
+/** A state, and if it was seen on the disk, the attributes that spare reading the file again. */
+export interface LocalEntry extends FileState {
+	/** Changes when a file is replaced or written, but not when it is renamed. */
+	readonly identity?: string;
+	readonly ctimeMs?: number;
+	readonly mtimeMs?: number;
+}
 
-export const isDirectory = (entry: Pick<LocalEntry, 'mode'> | undefined): boolean =>
+export const isDirectory = (entry: FileState | undefined): boolean =>
 	entry !== undefined && (entry.mode & S_IFMT) === S_IFDIR;
 
-/** Returns a text that is equal for two entries if either can stand for the other. */
-export const formatState = (entry: Omit<LocalEntry, 'identity' | 'ctimeMs'> | undefined): string =>
-	entry === undefined
-		? ''
-		: `${entry.mode} ${SETS_OWNERS ? `${entry.uid} ${entry.gid}` : ''} ${entry.content}`;
+/** Whether two entries have the same type and content. */
+export const hasSameContent = (a: FileState | undefined, b: FileState): boolean =>
+	a?.content === b.content && (a.mode & S_IFMT) === (b.mode & S_IFMT);
 
-/** Lists the paths whose state differs. */
-export const listDifferences = (before: LocalEntries, after: LocalEntries): BytePath[] => [
-	...[...before.keys()].filter(path => !after.has(path)),
-	...[...after].flatMap(([path, entry]) =>
-		formatState(entry) === formatState(before.get(path)) ? [] : [path],
-	),
-];
+export const isSameState = (a: FileState | undefined, b: FileState): boolean =>
+	a?.content === b.content && a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
 /** Returns the argument for a system call on a path below a directory. */
 export const locate = (directory: string, path: BytePath): Buffer =>
 	Buffer.concat([Buffer.from(path === '' ? directory : `${directory}/`), pathToBytes(path)]);
 
-export const describeStats = (stats: fs.Stats, content: string): LocalEntry => {
+/**
+ * Opens the parent of a path without following a link.
+ * @throws LocalEditError if the parent is no longer a directory of the follower.
+ */
+export const resolvePath = (root: string, path: BytePath): ResolvedPath => {
+	try {
+		return new ResolvedPath(root, pathToBytes(path));
+	} catch (error) {
+		throw hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES') ? new LocalEditError(path) : error;
+	}
+};
+
+export const describeStats = (stats: fs.Stats, content: string): Required<LocalEntry> => {
 	const {mode, uid, gid, ino, size, mtimeMs, ctimeMs} = stats;
-	return {mode, uid, gid, content, ctimeMs, identity: `${ino} ${size} ${mtimeMs} ${mode} ${uid} ${gid}`};
+	return {mode, uid, gid, content, ctimeMs, mtimeMs, identity: `${ino} ${size} ${mtimeMs}`};
 };
 
 export const digestChunks = (chunks: Iterable<Uint8Array>): string => {
@@ -60,7 +77,7 @@ export const digestChunks = (chunks: Iterable<Uint8Array>): string => {
 };
 
 function* readChunks(file: Buffer): Generator<Buffer> {
-	const fd = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW | fs.constants.O_NONBLOCK);
+	const fd = fs.openSync(file, O.RDONLY | O.NOFOLLOW | O.NONBLOCK);
 	try {
 		const chunk = Buffer.allocUnsafe(Math.min(CHUNK_BYTES, fs.fstatSync(fd).size));
 		for (let length; (length = fs.readSync(fd, chunk)) > 0;) yield chunk.subarray(0, length);
@@ -79,50 +96,70 @@ const tryToRead = <T>(read: () => T): T | undefined => {
 	}
 };
 
-const listNames = (directory: Buffer): BytePath[] => fs.readdirSync(directory, 'latin1').map(assumeBytePath);
+/** Lists a directory; nothing if it is missing or unreadable. */
+export const listNames = (directory: Buffer | string): BytePath[] =>
+	tryToRead(() => fs.readdirSync(directory, 'latin1').map(assumeBytePath)) ?? [];
 
 /**
- * Describes some names of a directory, and everything below them.
- * @param known An earlier result. The files that have not changed since are not read.
+ * Describes a name without following a link.
+ * @param known What the name is expected to be. A file that has not changed since that was seen is not read.
+ * @returns Undefined if the name is missing.
  * @throws The system error.
  */
-export const scanFiles = (root: string, names: readonly BytePath[], known: LocalEntries): LocalEntries => {
-	const entries = new Map<BytePath, LocalEntry>();
-	const visit = (path: BytePath): void => {
-		const file = locate(root, path);
-		const stats = tryToRead(() => fs.lstatSync(file));
-		if (stats === undefined) return;
-		const [found, before] = [describeStats(stats, ''), known.get(path)];
-		const same = before?.identity === found.identity ? before : undefined;
-		let content: string | undefined = '';
-		if (same?.ctimeMs === found.ctimeMs) content = same.content;
-		else if (stats.isFile()) content = tryToRead(() => digestChunks(readChunks(file)));
-		else if (stats.isSymbolicLink()) content = tryToRead(() => fs.readlinkSync(file, 'latin1'));
-		// The mode of a file can deny its owner access.
-		entries.set(path, {...found, content: content ?? same?.content ?? ''});
-		if (stats.isDirectory())
-			for (const name of tryToRead(() => listNames(file)) ?? []) visit(joinPath(path, name));
-	};
-	for (const name of names) visit(name);
-	return entries;
+export const describeFile = (file: Buffer, known?: LocalEntry): Required<LocalEntry> | undefined => {
+	const stats = tryToRead(() => fs.lstatSync(file, {throwIfNoEntry: false}));
+	if (stats === undefined) return undefined;
+	const found = describeStats(stats, '');
+	if (stats.isSymbolicLink())
+		return {...found, content: tryToRead(() => fs.readlinkSync(file, 'latin1')) ?? ''};
+	if (!stats.isFile()) return found;
+	const same = (known?.identity ?? found.identity) === found.identity ? known : undefined;
+	if (same?.ctimeMs === found.ctimeMs) return {...found, content: same.content};
+	// The mode of a file can deny its owner access.
+	return {...found, content: tryToRead(() => digestChunks(readChunks(file))) ?? same?.content ?? ''};
 };
 
+/** Calls `use` with a path that refers to a directory whatever happens to its name. A link is not followed. */
+export const withDirectory = <T>(directory: Buffer, use: (pinned: Buffer) => T): T =>
+	withFile(directory, O.PATH | O.DIRECTORY | O.NOFOLLOW, fd => use(Buffer.from(`/proc/self/fd/${fd}`)));
+
+/** Returns the directory of a path that `locate` or `resolvePath` has made. */
+export const getDirectoryOf = (file: Buffer): Buffer => file.subarray(0, file.lastIndexOf('/'));
+
+/** The errors of a name that belongs to another user or mount, or that another program is changing. */
+const UNREMOVABLE = ['EACCES', 'EPERM', 'EROFS', 'EBUSY', 'EXDEV', 'ENOTEMPTY', 'ENOTDIR', 'EISDIR'] as const;
+
 /**
- * Removes a path and everything below it. Each directory is taken from its owner first, who could otherwise replace a
- * subdirectory with a link while it is being emptied.
- * @param parent A directory that only this user can change.
- * @throws The system error.
+ * Removes as much of a name and its contents as this process may. It follows no link, and enters no other filesystem.
+ * It renames no directory, which overlayfs refuses for those of a lower layer.
+ * @param path Of `file`, for `removeLeaf`.
+ * @param removeLeaf Removes anything but a directory.
+ * @returns Whether the name is gone.
+ * @throws The system error, except those of permissions.
  */
-export const removeFiles = (parent: string, path: BytePath): void => {
-	const file = locate(parent, path);
-	const stats = fs.lstatSync(file, {throwIfNoEntry: false});
-	if (stats === undefined) return;
-	if (!stats.isDirectory()) {
-		fs.unlinkSync(file);
-		return;
+export const removeFiles = (
+	file: Buffer,
+	path: BytePath = '',
+	removeLeaf: (file: Buffer, path: BytePath) => void = leaf => fs.unlinkSync(leaf),
+): boolean => {
+	try {
+		const stats = fs.lstatSync(file);
+		if (!stats.isDirectory()) {
+			removeLeaf(file, path);
+			return true;
+		}
+		if (stats.dev !== fs.statSync(getDirectoryOf(file)).dev) return false;
+		withDirectory(file, pinned => {
+			if (stats.uid === process.geteuid!() && (stats.mode & 0o700) !== 0o700)
+				fs.chmodSync(pinned, stats.mode | 0o700);
+			for (const name of listNames(pinned))
+				removeFiles(entryPath(pinned, pathToBytes(name)), joinPath(path, name), removeLeaf);
+		});
+		fs.rmdirSync(file);
+		return true;
+	} catch (error) {
+		if (hasErrorCode(error, 'ENOENT')) return true;
+		if (hasErrorCode(error, ...UNREMOVABLE)) return false;
+		throw error;
 	}
-	if (SETS_OWNERS) fs.chownSync(file, 0, 0);
-	fs.chmodSync(file, 0o700);
-	for (const name of listNames(file)) removeFiles(parent, joinPath(path, name));
-	fs.rmdirSync(file);
 };

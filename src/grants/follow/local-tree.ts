@@ -1,291 +1,258 @@
 /**
  * A follower's files on the local disk.
  *
- * Invariant: the files go from one state to the next with a single rename, of the deepest entry that contains all
- * changes, after that entry is on disk. The directory itself is never replaced, so a bind mount of it shows each state.
- * Several top-level directories have no such entry, so they are in `.hekafs/tree`, behind symbolic links.
+ * Invariant: the files are the last state in the manifest, or the rest of that state is staged and synced on the same
+ * disk. An update is staged first, then decided by its record in the manifest, and then renamed into place, so a restart
+ * finishes it without the cluster. A directory that stays is never replaced: watches, mounts and working directories
+ * refer to its inode.
  */
-import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
 import {type BatchEntry} from '../../store/batch/format.ts';
-import {ResolvedPath} from '../../system/backing/beneath.ts';
-import {HekafsError} from '../../system/errors.ts';
-import {Errno, errnoName, hasErrorCode, ignoreSystemError, systemError} from '../../system/posix/errno.ts';
-import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
-import {flock, LOCK} from '../../system/posix/locks.ts';
-import {RENAME, renameat2} from '../../system/posix/names.ts';
+import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {
 	assumeBytePath,
 	type BytePath,
+	getParentPath,
 	joinPath,
-	pathToBytes,
 	splitNames,
 } from '../../system/util/byte-path.ts';
 import {withFile} from '../../system/util/replace-file.ts';
-import {
-	formatState,
-	isDirectory,
-	listDifferences,
-	type LocalEntries,
-	locate,
-	removeFiles,
-	scanFiles,
-	SETS_OWNERS,
-} from './local-files.ts';
-import {LocalEditError, StagedTree} from './staged-tree.ts';
+import {convertDirectory, removeLinkedTree} from './convert-directory.ts';
+import {EditStore} from './edit-store.ts';
+import {describeFile, isDirectory, isSameState, listNames, locate, removeFiles} from './local-files.ts';
+import {LocalOwners} from './local-owners.ts';
+import {Manifest, MANIFEST_FILE, type StateNames} from './manifest.ts';
+import {META_NAME, MetaDirectory, refuseForeign} from './meta-directory.ts';
+import {placeChanges, type Placement, removePath} from './place-changes.ts';
+import {StagedUpdate} from './staged-update.ts';
 
-/** The follower's own directory. No granted directory can have this name. */
-const META_NAME = '.hekafs';
-const LINKED_TREE = assumeBytePath(`${META_NAME}/tree`);
 /** In META_NAME: the top-level names that belong to the follower, separated by slashes. */
 const NAMES_FILE = 'names';
-const WORK_PREFIX = 'work-';
-
-const refuse = (directory: string, name: string): never => {
-	throw new HekafsError(
-		'HEKAFS_REFUSED',
-		`${directory} contains ${JSON.stringify(name)}, which is not this follower's`,
-		{
-			remedy: 'Choose an empty directory, and always run the follower as the same user. Nothing was changed.',
-		},
-	);
-};
 
 /** Receives the entries of one batch. */
 export interface TreeUpdate {
-	/** See `StagedTree.add`. */
+	/** See `StagedUpdate.add`. */
 	add(entry: BatchEntry, chunks: readonly Uint8Array[]): void;
 	/**
-	 * Switches to the new state.
-	 * @returns Whether the files have changed.
-	 * @throws LocalEditError; the system error. The former state is then intact.
+	 * Decides the update, and finishes it.
+	 * @param onDecided Called before the first file changes, if any does.
+	 * @throws As `LocalTree.finish`.
 	 */
-	commit(): Promise<boolean>;
+	commit(state: StateNames, onDecided?: () => void): Promise<void>;
 }
+
+/** How the disk differs from the manifest. A directory stands for everything below it. */
+export interface Differences {
+	readonly missing: BytePath[];
+	readonly changed: BytePath[];
+	/** The paths that the release does not have. */
+	readonly added: BytePath[];
+}
+
+export interface LocalTreeOptions {
+	/** `LocalTree.names` of this process before the directory was damaged. */
+	readonly names?: readonly BytePath[] | undefined;
+	readonly log?: (text: string) => void;
+}
+
+/** Container runtimes create the directories that they are to mount, and adopting those loses nothing. */
+const hasFiles = (root: string, path: BytePath): boolean => {
+	const file = locate(root, path);
+	const stats = fs.lstatSync(file, {throwIfNoEntry: false});
+	if (stats?.isDirectory() !== true) return stats !== undefined;
+	const names = ignoreSystemError(() => fs.readdirSync(file, 'latin1'));
+	return names?.some(name => hasFiles(root, joinPath(path, assumeBytePath(name)))) ?? true;
+};
 
 /** The methods block, and throw system errors. */
 export class LocalTree implements Disposable {
 	readonly directory: string;
-	/** The path of META_NAME through a descriptor, which stays valid if another user can write to `directory`. */
-	readonly meta: string;
-	readonly #fd: number;
+	readonly meta: MetaDirectory;
+	readonly edits: EditStore;
+	readonly #manifest: Manifest;
+	readonly #placement: Placement;
+	readonly #owners: LocalOwners;
+	readonly #resources: DisposableStack;
 	#names: readonly BytePath[];
-	#entries: LocalEntries = new Map();
-	/** The private directories of updates that have ended, oldest first. */
-	readonly #replaced: BytePath[];
-	/** The private directory of the last update, unless that has ended. */
-	#work: BytePath | undefined;
-	#updates = 0;
 
 	/**
-	 * Creates or opens a follower's directory, and locks it.
+	 * Creates or opens a follower's directory, and locks it. Call `finish` next.
 	 * @param directory An absolute path.
-	 * @throws HekafsError HEKAFS_REFUSED if it has foreign files; HEKAFS_ALREADY_RUNNING.
+	 * @throws HekafsError HEKAFS_REFUSED if it has foreign files; as `MetaDirectory` and `Manifest`.
 	 */
-	constructor(directory: string) {
+	constructor(directory: string, {names = [], log = () => undefined}: LocalTreeOptions = {}) {
 		this.directory = directory;
-		const meta = `${directory}/${META_NAME}`;
-		fs.mkdirSync(directory, {recursive: true});
-		const stats = fs.lstatSync(meta, {throwIfNoEntry: false});
-		if (stats !== undefined && (!stats.isDirectory() || stats.uid !== process.geteuid!()))
-			refuse(directory, META_NAME);
-		const names = ignoreSystemError(() => fs.readFileSync(`${meta}/${NAMES_FILE}`, 'latin1'));
-		this.#names = splitNames(assumeBytePath(names ?? ''));
-		for (const name of fs.readdirSync(directory, 'latin1'))
-			if (![META_NAME, 'lost+found', ...this.#names].includes(name)) refuse(directory, name);
-		if (stats === undefined) fs.mkdirSync(meta, 0o755);
-		this.#fd = fs.openSync(meta, fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
-		this.meta = `/proc/self/fd/${this.#fd}`;
-		if (flock(this.#fd, LOCK.EX | LOCK.NB) === Errno.EAGAIN) {
-			fs.closeSync(this.#fd);
-			throw new HekafsError('HEKAFS_ALREADY_RUNNING', `another follower is using ${directory}`);
-		}
-		if (fs.fstatSync(this.#fd).uid !== process.geteuid!()) refuse(directory, META_NAME);
-		fs.fchmodSync(this.#fd, 0o755);
-		this.#replaced = fs
-			.readdirSync(this.meta)
-			.flatMap(name => (name.startsWith(WORK_PREFIX) ? [assumeBytePath(name)] : []));
-		this.removeReplaced();
-		this.scan();
+		const saved = ignoreSystemError(() =>
+			fs.readFileSync(`${directory}/${META_NAME}/${NAMES_FILE}`, 'latin1'),
+		);
+		this.#names = saved === undefined ? names : splitNames(assumeBytePath(saved));
+		for (const name of listNames(directory))
+			if (![META_NAME, 'lost+found', ...this.#names].includes(name) && hasFiles(directory, name))
+				refuseForeign(directory, name);
+		using resources = new DisposableStack();
+		this.meta = resources.use(new MetaDirectory(directory));
+		this.#manifest = resources.use(new Manifest(this.meta.path));
+		this.edits = new EditStore(this.meta.path);
+		this.#owners = new LocalOwners(log);
+		const staging = `${this.meta.path}/staging`;
+		this.#placement = {root: directory, staging, manifest: this.#manifest, edits: this.edits};
+		if (this.#manifest.state === undefined)
+			convertDirectory(directory, this.meta, this.#names, this.#manifest);
+		if (saved === undefined && names.length > 0) this.#saveNames(names);
+		this.abandon();
+		this.#resources = resources.move();
 	}
 
-	/** The top-level directories. */
+	/** The top-level directories of the grant, and those of an earlier grant until an update has removed them. */
 	get names(): readonly BytePath[] {
 		return this.#names;
 	}
 
-	/** Tells this directory from the others of the machine. */
-	get instance(): string {
-		const {ino, birthtimeMs} = fs.fstatSync(this.#fd);
-		return `${ino}-${birthtimeMs}`;
+	/** Of the last update; undefined if there was none, or it is not finished. */
+	get state(): StateNames | undefined {
+		return this.#manifest.unfinished === undefined ? this.#manifest.state : undefined;
 	}
 
-	/** The directory that contains the top-level directories themselves. */
-	get root(): string {
-		return this.#names.length > 1 ? `${this.directory}/${LINKED_TREE}` : this.directory;
+	/** Whether the directory or the manifest was removed or replaced, so that this object cannot continue. */
+	get isDetached(): boolean {
+		return !this.#manifest.isAt(`${this.directory}/${META_NAME}/${MANIFEST_FILE}`);
 	}
 
-	/** The absolute paths of all directories of the tree. */
-	listDirectories(): Buffer[] {
-		return [...this.#entries].flatMap(([path, entry]) =>
-			isDirectory(entry) ? [locate(this.root, path)] : [],
-		);
-	}
-
-	/** Returns a digest of the files, as last written or scanned. */
-	computeDigest(): string {
-		const lines = [...this.#entries].map(([path, entry]) => `${path}\0${formatState(entry)}\0`);
-		return createHash('sha256').update(lines.sort().join('')).digest('base64');
-	}
-
-	/** Reads the disk, and returns the paths that another program has changed. No update may be in progress. */
-	scan(): readonly BytePath[] {
-		const before = this.#entries;
-		this.#entries = scanFiles(this.root, this.#names, before);
-		const unlinked = this.#listLinks().filter(([link, target]) => !this.#hasLink(link, target));
-		return [...listDifferences(before, this.#entries), ...unlinked.map(([link]) => link)];
+	/** Whether the release has a path. */
+	has(path: BytePath): boolean {
+		return this.#manifest.entries.has(path);
 	}
 
 	/**
-	 * Prepares for the directories of a grant. The files of a grant with other top-level directories are erased.
-	 * @returns Whether the top-level directories are the same as before.
+	 * Finishes the update that was decided last, if necessary.
+	 * @throws As `placeChanges`. `state` is then undefined until a full update succeeds.
 	 */
-	configure(directories: readonly BytePath[]): boolean {
-		const names = [...new Set(directories.map(path => splitNames(path)[0]!))].sort();
-		const isSame = names.join('/') === this.#names.join('/');
-		if (!isSame) {
-			this.erase();
-			for (const name of names)
-				if (fs.lstatSync(locate(this.directory, name), {throwIfNoEntry: false})) refuse(this.directory, name);
-			this.writeFile(NAMES_FILE, Buffer.from(names.join('/'), 'latin1'), true);
-			this.#names = names;
-		}
-		if (names.length > 1) fs.mkdirSync(this.root, {recursive: true});
-		for (const [link, target] of this.#listLinks()) {
-			if (this.#hasLink(link, target)) continue;
-			this.#discard(link);
-			fs.symlinkSync(pathToBytes(target), locate(this.directory, link));
-		}
-		return isSame;
+	finish(): void {
+		const update = this.#manifest.unfinished;
+		if (update === undefined) return;
+		placeChanges(this.#placement, update.changes);
+		this.#manifest.markDone();
 	}
 
-	/** Begins an update, and abandons the previous one unless that was committed. */
+	/**
+	 * Compares the disk with the manifest.
+	 * @param paths To compare, with everything below them.
+	 * @param onDirectory Called before a directory is listed.
+	 */
+	scan(paths: Iterable<BytePath> = this.#names, onDirectory?: (path: BytePath) => void): Differences {
+		const {entries} = this.#manifest;
+		const differences: Differences = {missing: [], changed: [], added: []};
+		const seen = new Set<BytePath>();
+		const listed = new Set<BytePath>();
+		const visit = (path: BytePath): void => {
+			if (seen.has(path)) return;
+			seen.add(path);
+			const [file, known] = [locate(this.directory, path), entries.get(path)];
+			if (known === undefined) {
+				if (ignoreSystemError(() => fs.lstatSync(file, {throwIfNoEntry: false})))
+					differences.added.push(path);
+				return;
+			}
+			const found = describeFile(file, known);
+			if (found === undefined || isDirectory(found) !== isDirectory(known)) {
+				differences.missing.push(path);
+				return;
+			}
+			if (isSameState(found, known)) entries.set(path, found);
+			else differences.changed.push(path);
+			if (!isDirectory(found)) return;
+			onDirectory?.(path);
+			listed.add(path);
+			for (const name of listNames(file)) visit(joinPath(path, name));
+		};
+		for (const path of paths)
+			if (path.includes('/') ? isDirectory(entries.get(getParentPath(path))) : this.#names.includes(path))
+				visit(path);
+		if (listed.size > 0)
+			for (const path of entries.keys())
+				if (!seen.has(path) && listed.has(getParentPath(path))) differences.missing.push(path);
+		return differences;
+	}
+
+	/**
+	 * Prepares for the directories of a grant. The next full update removes those of another grant.
+	 * @returns Whether the top-level directories are the same as before.
+	 * @throws HekafsError HEKAFS_REFUSED if one of them has foreign files.
+	 */
+	configure(directories: readonly BytePath[]): boolean {
+		const granted = new Set(directories.map(path => splitNames(path)[0]!));
+		const isInUse = (name: BytePath): boolean => this.has(name) || hasFiles(this.directory, name);
+		for (const name of granted)
+			if (!this.#names.includes(name) && hasFiles(this.directory, name)) refuseForeign(this.directory, name);
+		const names = [...granted.union(new Set(this.#names.filter(isInUse)))].sort();
+		const isSame = names.join('/') === this.#names.join('/');
+		if (!isSame) this.#saveNames(names);
+		return isSame && !names.some(name => !granted.has(name) && this.has(name));
+	}
+
+	/** Begins an update. While `state` is undefined, it must be a full one. */
 	begin(isFull: boolean): TreeUpdate {
-		const root = `${this.meta}/${this.#beginWork()}/tree`;
-		const staged = new StagedTree(root, this.#entries, isFull);
+		const {staging} = this.#placement;
+		removeFiles(Buffer.from(staging));
+		fs.mkdirSync(staging, 0o700);
+		const staged = new StagedUpdate({...this.#placement, owners: this.#owners, isFull});
 		return {
 			add: (entry, chunks) => staged.add(entry, chunks),
-			commit: async () => {
-				try {
-					const top = await staged.finish(this.root);
-					if (top !== undefined) this.#switch(top, locate(root, top), top === '' || staged.entries.has(top));
-					this.#entries = staged.entries;
-					return top !== undefined;
-				} finally {
-					this.abandon();
+			commit: async (state, onDecided) => {
+				const changes = await staged.finish();
+				if (changes.length > 0 || state.version !== this.state?.version) {
+					withFile(this.meta.path, 'r', fs.fsyncSync);
+					this.#manifest.decide({...state, changes});
+					if (changes.length > 0) onDecided?.();
+					this.finish();
 				}
+				if (isFull) removeLinkedTree(this.meta);
+				this.abandon();
 			},
 		};
 	}
 
-	/** Ends the update in progress, if any. `removeReplaced` removes its files. */
+	/** Removes the staged files, unless a decided update needs them. */
 	abandon(): void {
-		if (this.#work !== undefined) this.#replaced.push(this.#work);
-		this.#work = undefined;
+		if (this.#manifest.unfinished === undefined) removeFiles(Buffer.from(this.#placement.staging));
 	}
 
-	/** The number of former states that are still on the disk. */
-	get replacedCount(): number {
-		return this.#replaced.length;
+	/** Removes what another program has added; see `removePath`. */
+	removeAdded(path: BytePath): boolean {
+		return this.has(path) || removePath(this.#placement, path);
+	}
+
+	/** Removes every trace of former states: the kept edits, and the manifest's names and digests. */
+	purge(): void {
+		this.edits.clear();
+		this.#manifest.compact();
 	}
 
 	/**
-	 * Removes former states. A reader may have been inside one at the switch, so call this a moment later.
-	 * @param count How many of the oldest ones.
+	 * Removes all files that came from the cluster, and the state of the hooks, which names them.
+	 * @returns The absolute paths at which something remains.
 	 */
-	removeReplaced(count = Infinity): void {
-		for (const name of this.#replaced.slice(0, count)) {
-			removeFiles(this.meta, name);
-			this.#replaced.shift();
-		}
-	}
-
-	/** Removes all files that came from the cluster, and the state of the hooks, which names them. */
-	erase(): void {
-		for (const name of [LINKED_TREE, assumeBytePath(`${META_NAME}/hooks`), ...this.#names])
-			this.#discard(name);
-		this.#entries = new Map();
-		this.removeReplaced();
-		withFile(this.directory, 'r', fs.fsyncSync);
-	}
-
-	/** Replaces a file in META_NAME atomically. All users may read it. */
-	writeFile(name: string, content: string | Buffer, isDurable = false): void {
-		const file = `${this.meta}/${name}`;
-		withFile(`${file}.new`, 'w', fd => {
-			fs.writeFileSync(fd, content);
-			fs.fchmodSync(fd, 0o644);
-			if (isDurable) fs.fsyncSync(fd);
-		});
-		fs.renameSync(`${file}.new`, file);
-		if (isDurable) fs.fsyncSync(this.#fd);
+	erase(): string[] {
+		// First, so that an interrupted erasure leaves no copy that counts as complete.
+		ignoreSystemError(() => this.#manifest.clear());
+		const isGone = [
+			removeFiles(Buffer.from(this.#placement.staging)),
+			removeFiles(Buffer.from(`${this.meta.path}/hooks`)),
+			removeLinkedTree(this.meta),
+			this.edits.clear(),
+		].every(Boolean);
+		const left = this.#names.map(name => locate(this.directory, name)).filter(file => !removeFiles(file));
+		ignoreSystemError(() => withFile(this.directory, 'r', fs.fsyncSync));
+		return [...left.map(String), ...(isGone ? [] : [`${this.directory}/${META_NAME}`])];
 	}
 
 	/** Releases the lock. */
 	[Symbol.dispose](): void {
-		fs.closeSync(this.#fd);
+		this.#resources.dispose();
 	}
 
-	#listLinks(): Array<readonly [link: BytePath, target: BytePath]> {
-		return this.#names.length > 1 ? this.#names.map(name => [name, joinPath(LINKED_TREE, name)]) : [];
-	}
-
-	#hasLink(link: BytePath, target: BytePath): boolean {
-		return ignoreSystemError(() => fs.readlinkSync(locate(this.directory, link), 'latin1')) === target;
-	}
-
-	#beginWork(): BytePath {
-		this.abandon();
-		const name = assumeBytePath(`${WORK_PREFIX}${++this.#updates}`);
-		fs.mkdirSync(`${this.meta}/${name}`, 0o700);
-		return (this.#work = name);
-	}
-
-	/** Moves a path, relative to `directory`, among the former states. */
-	#discard(path: BytePath): void {
-		const file = locate(this.directory, path);
-		if (fs.lstatSync(file, {throwIfNoEntry: false}) === undefined) return;
-		this.#move(file, Buffer.from(`${this.meta}/${this.#beginWork()}/tree`), 0);
-		this.abandon();
-	}
-
-	#switch(top: BytePath, staged: Buffer, exists: boolean): void {
-		const path = this.#names.length === 1 ? top : top === '' ? LINKED_TREE : joinPath(LINKED_TREE, top);
-		try {
-			using live = new ResolvedPath(this.directory, pathToBytes(path));
-			if (top !== '' && !this.#entries.has(top)) this.#move(staged, live.full, RENAME.NOREPLACE);
-			else this.#move(live.full, staged, exists ? RENAME.EXCHANGE : 0);
-			withFile(live.full.subarray(0, live.full.lastIndexOf('/')), 'r', fs.fsyncSync);
-		} catch (error) {
-			if (!hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EEXIST')) throw error;
-			throw new LocalEditError(top);
-		}
-	}
-
-	#move(from: Buffer, to: Buffer, flags: number): void {
-		// Moving a directory needs write access to it, which a local edit may have removed.
-		const stats = SETS_OWNERS ? undefined : fs.lstatSync(from);
-		if (stats?.isDirectory() === true && (stats.mode & 0o200) === 0) fs.chmodSync(from, stats.mode | 0o200);
-		const result = renameat2(AT_FDCWD, cstring(from), AT_FDCWD, cstring(to), flags);
-		if (result === Errno.EINVAL || result === Errno.EXDEV)
-			throw new HekafsError(
-				'HEKAFS_REFUSED',
-				`cannot replace files in ${this.directory} atomically: ${errnoName(result)}`,
-				{
-					remedy:
-						'Use a directory on a local filesystem. In a container, use a volume instead of a directory of the image.',
-				},
-			);
-		if (result !== 0) throw systemError(errnoName(result), 'rename');
+	#saveNames(names: readonly BytePath[]): void {
+		this.meta.writeFile(NAMES_FILE, Buffer.from(names.join('/'), 'latin1'), true);
+		this.#names = names;
 	}
 }

@@ -1,5 +1,5 @@
 /** Assembles a follower, and runs it. */
-import {HekafsError} from '../../system/errors.ts';
+import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {sendDatagram} from '../../system/posix/sockets.ts';
 import {systemClock} from '../../system/util/coalescing-clock.ts';
@@ -8,8 +8,8 @@ import {GrantClient, getMachineName} from '../client.ts';
 import {type Credential} from '../credential.ts';
 import {type MemberContact} from '../protocol.ts';
 import {Follower, type FollowOptions} from './follower.ts';
-import {LocalCopy, readSaved} from './local-copy.ts';
-import {LocalTree} from './local-tree.ts';
+import {LocalCopy} from './local-copy.ts';
+import {LocalTree, type LocalTreeOptions} from './local-tree.ts';
 
 const MEMBERS_FILE = 'members.json';
 
@@ -23,12 +23,14 @@ interface FollowerSetup extends Pick<FollowOptions, 'plugins' | 'isOnce'> {
 	readonly credential: Credential;
 	/** An absolute path. */
 	readonly directory: string;
+	/** With `isOnce`: whether a complete copy is enough if it cannot be updated. */
+	readonly allowsStale?: boolean;
 	readonly log: (text: string) => void;
 }
 
-const openTree = (directory: string): LocalTree => {
+const openTree = (directory: string, options: LocalTreeOptions): LocalTree => {
 	try {
-		return new LocalTree(directory);
+		return new LocalTree(directory, options);
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot use ${directory}`, {
@@ -44,38 +46,68 @@ const notifyReady = (): void => {
 	if (socket !== '') sendDatagram(socket, 'READY=1');
 };
 
-/**
- * See `Follower.run`.
- * @returns The release of the files.
- * @throws HekafsError as `Follower.run` and `LocalTree`.
- */
-export const runFollower = async (options: FollowerSetup, signal: AbortSignal): Promise<string | null> => {
-	const {credential, directory, log} = options;
-	using tree = openTree(directory);
+const createClient = (credential: Credential, {meta}: LocalTree): GrantClient => {
+	const saved: SavedMembers | undefined = meta.readJson(MEMBERS_FILE);
+	return new GrantClient(credential, {
+		members: saved?.grant === credential.id ? saved.members : undefined,
+		onMembers: members =>
+			ignoreSystemError(() =>
+				meta.writeFile(MEMBERS_FILE, JSON.stringify({grant: credential.id, members}), true),
+			),
+	});
+};
+
+/** Follows into an open directory until the signal aborts, or the directory is detached. */
+const followInto = async (
+	tree: LocalTree,
+	options: FollowerSetup,
+	signal: AbortSignal,
+): Promise<string | null> => {
+	const {credential, allowsStale, log} = options;
 	const tasks = new TaskRunner(systemClock, log);
 	const copy = new LocalCopy(tree, tasks);
+	const detached = new AbortController();
+	copy.detached.subscribe(() =>
+		detached.abort(new HekafsError('HEKAFS_CONFLICT', `${tree.directory} was removed`)),
+	);
 	try {
-		const saved: SavedMembers | undefined = readSaved(tree, MEMBERS_FILE);
-		const client = new GrantClient(credential, {
-			members: saved?.grant === credential.id ? saved.members : undefined,
-			onMembers: members =>
-				ignoreSystemError(() =>
-					tree.writeFile(MEMBERS_FILE, JSON.stringify({grant: credential.id, members}), true),
-				),
-		});
 		// A machine must boot while the cluster is down.
-		if (copy.hasFiles) notifyReady();
-		await new Follower({
+		if (copy.findCompleteRelease() !== null) notifyReady();
+		const client = createClient(credential, tree);
+		const follower = new Follower({
 			...options,
 			client,
 			machine: getMachineName(),
 			copy,
 			tasks,
 			onCurrent: notifyReady,
-		}).run(signal);
+		});
+		await follower.run(AbortSignal.any([signal, detached.signal]));
 		return copy.release;
+	} catch (error) {
+		if (allowsStale !== true || signal.aborted || getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
+		const release = copy.findCompleteRelease();
+		if (release === null) throw error;
+		log(`keeping the earlier copy, which may be out of date: ${describeErrorInline(error)}`);
+		return release;
 	} finally {
 		await tasks.stop();
 		copy.close();
+	}
+};
+
+/**
+ * See `Follower.run`. If the directory is removed meanwhile, the follower starts again in a new one.
+ * @returns The release of the files.
+ * @throws HekafsError as `Follower.run` and `LocalTree`.
+ */
+export const runFollower = async (options: FollowerSetup, signal: AbortSignal): Promise<string | null> => {
+	const {directory, isOnce, log} = options;
+	for (let names: LocalTree['names'] = []; ;) {
+		using tree = openTree(directory, {names, log});
+		const release = await followInto(tree, options, signal);
+		if (isOnce || signal.aborted) return release;
+		log(`${directory} or its .hekafs was removed, so all files are fetched again`);
+		({names} = tree);
 	}
 };

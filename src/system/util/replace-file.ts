@@ -70,8 +70,19 @@ export const replaceFileAsync = async (file: string, text: string): Promise<void
 };
 
 /**
- * Like `replaceFile`, but on a full disk overwrites the file in place, which needs no space and is not crash-safe.
- * Shorter text is padded with spaces, so use this only for JSON.
+ * Overwrites a file in place, which needs no space up to the end of its last block, and is not crash-safe. Shorter text
+ * is padded with spaces, so use this only for JSON.
+ * @throws The system error.
+ */
+export const overwriteFile = (file: string, text: string): void =>
+	withFile(file, 'r+', fd => {
+		const {length} = readFileSync(fd);
+		writeSync(fd, text.padEnd(length), 0);
+		fsyncSync(fd);
+	});
+
+/**
+ * Like `replaceFile`, but on a full disk falls back to `overwriteFile`.
  * @throws The errors of `replaceFile`; HEKAFS_NO_SPACE only if overwriting fails too, as when there is no old file.
  */
 export const replaceOrOverwriteFile = (file: string, text: string): void => {
@@ -80,11 +91,7 @@ export const replaceOrOverwriteFile = (file: string, text: string): void => {
 	} catch (error) {
 		if (!(error instanceof HekafsError)) throw error;
 		try {
-			withFile(file, 'r+', fd => {
-				const {length} = readFileSync(fd);
-				writeSync(fd, text.padEnd(length), 0);
-				fsyncSync(fd);
-			});
+			overwriteFile(file, text);
 		} catch {
 			throw error;
 		}

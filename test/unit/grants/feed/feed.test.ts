@@ -13,7 +13,7 @@ import {MAX_KEYRING_BYTES} from '../../../../src/membership/keyring.ts';
 import {type NodeUuid} from '../../../../src/membership/ids.ts';
 import {decodeItems} from '../../../../src/store/batch/format.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
-import {DirectoryReader} from '../../../../src/store/mirror/tree-reader.ts';
+import {DirectoryReader, type TreeEntry} from '../../../../src/store/mirror/tree-reader.ts';
 import {systemClock} from '../../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {
@@ -41,6 +41,8 @@ class Member {
 	reads = 0;
 	/** Runs before each access to the tree. */
 	beforeRead = (): void => undefined;
+	wrapRead = async (_path: string, read: () => Promise<TreeEntry | null>): Promise<TreeEntry | null> =>
+		read();
 
 	constructor(root: string) {
 		this.root = root;
@@ -57,7 +59,8 @@ class Member {
 				this.deliver();
 				const tree: Pick<DirectoryReader, 'list' | 'read'> = {
 					list: async (...args) => access(async () => reader.list(...args)),
-					read: async (...args) => access(async () => reader.read(...args)),
+					read: async (...args) =>
+						access(async () => this.wrapRead(args[0], async () => reader.read(...args))),
 				};
 				return {tree, unreported: []};
 			},
@@ -131,9 +134,9 @@ const follow = (t: ExecutionContext, member: Member, read: readonly string[], si
 	const batches = copy.receive(decodeItems(member.stream(read, signal), LIMITS), toPaths(...read));
 	/** Skips the heartbeats. */
 	const next = async (): Promise<FeedHeader> => {
-		for (const before = copy.release; ;) {
+		for (const before = copy.version; ;) {
 			const header = (await batches.next()).value as FeedHeader;
-			if (header.release !== before || header.questions!.length > 0) return header;
+			if (copy.version !== before || header.questions!.length > 0) return header;
 		}
 	};
 	return {directory, next};
@@ -233,6 +236,39 @@ test('a feed follows a write through another link, and a directory that moves in
 	});
 });
 
+test('a file that is replaced during several readings in a row ends no stream, and is never cut short', async t => {
+	const {member, signal} = startMember(t, {web: 'directory 755'});
+	const [busy, size] = [join(member.root, 'web/busy'), 1.5 * 2 ** 20];
+	const replace = (): void => {
+		fs.writeFileSync(`${member.root}/new`, Buffer.alloc(size));
+		fs.renameSync(`${member.root}/new`, busy);
+	};
+	replace();
+	// The first readings do not find the name, and the next ones lose the file after its first chunk.
+	let readings = 0;
+	member.wrapRead = async (path, read) => {
+		if (path !== 'web/busy' || ++readings > 8) return read();
+		const entry = readings <= 4 ? null : await read();
+		replace();
+		return entry;
+	};
+	const {directory, next} = follow(t, member, ['web'], signal);
+	await next();
+	t.is(fs.statSync(join(directory, 'web/busy')).size, size);
+});
+
+test('a touch reaches a follower, and leaves its release', async t => {
+	const {member, signal} = startMember(t, {web: 'directory 755', 'web/a': 'file 644 x'});
+	fs.utimesSync(join(member.root, 'web/a'), 1000, 1000);
+	const {directory, next} = follow(t, member, ['web'], signal);
+	const {release} = await next();
+	fs.utimesSync(join(member.root, 'web/a'), 2000, 2000);
+	member.record('web/a');
+	member.deliver();
+	t.like(await next(), {release, isFull: false});
+	t.is(fs.statSync(join(directory, 'web/a')).mtimeMs, 2_000_000);
+});
+
 test('more followers cause no more reading or encoding, and one that returns gets only the changes', async t => {
 	const {member, signal} = startMember(t, {
 		web: 'directory 755',
@@ -255,7 +291,7 @@ test('more followers cause no more reading or encoding, and one that returns get
 	const [one, many] = [await measure(1), await measure(200)];
 	t.deepEqual([many.reads, many.batches.size], [one.reads, 1]);
 	const {header} = (await decodeItems([one.first], LIMITS).next()).value as {header: FeedHeader};
-	t.true(((await member.stream(['web'], signal, header.release).next()).value as Buffer).length < 500);
+	t.true(((await member.stream(['web'], signal, header.version).next()).value as Buffer).length < 500);
 });
 
 test('a follower is asked about a transaction only if that has changed its directories, and after it has the files', async t => {

@@ -1,0 +1,50 @@
+/** Decides which owner and mode a file of the cluster gets on a follower. */
+import {type BatchEntry} from '../../store/batch/format.ts';
+import {isNamespaceRootWith, readMappedIds} from '../../system/posix/capabilities.ts';
+import {S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
+import {type FileState} from './local-files.ts';
+
+export type PresentEntry = Exclude<BatchEntry, {type: 'removal'}>;
+type Owner = Pick<FileState, 'uid' | 'gid'>;
+
+/** The owners that this process can give to files. */
+export class LocalOwners {
+	/** Whether files get the owners that they have in the cluster. Root of a user namespace can set those that it maps. */
+	readonly areCopied = isNamespaceRootWith('CAP_CHOWN');
+	readonly #isMapped = {uid: readMappedIds('uid'), gid: readMappedIds('gid')};
+	readonly #warned = new Set<string>();
+	readonly #log: (text: string) => void;
+
+	constructor(log: (text: string) => void) {
+		this.#log = log;
+	}
+
+	/**
+	 * Returns the local type, mode and owner of an entry.
+	 * @param own The owner of a file that this process creates. In a set-group-ID volume it has the volume's group.
+	 */
+	translate(entry: PresentEntry, own: Owner): Omit<FileState, 'content'> {
+		const [uid, gid] = [this.#translateId('uid', entry, own), this.#translateId('gid', entry, own)];
+		if (entry.type === 'symlink') return {uid, gid, mode: S_IFLNK | 0o777};
+		// A follower without root could not change a directory that denies it access.
+		if (entry.type === 'directory')
+			return {uid, gid, mode: S_IFDIR | entry.mode | (this.areCopied ? 0 : 0o700)};
+		// The mount of a member is `nosuid`.
+		return {uid, gid, mode: S_IFREG | (entry.mode & ~0o6000)};
+	}
+
+	/** Whether this process can give an existing directory another owner and mode. */
+	canAdjust(present: Owner, wanted: Owner): boolean {
+		if (this.areCopied) return this.#isMapped.uid(present.uid) && this.#isMapped.gid(present.gid);
+		return present.uid === wanted.uid && [present.gid, ...process.getgroups!()].includes(wanted.gid);
+	}
+
+	#translateId(kind: keyof Owner, entry: Owner, own: Owner): number {
+		if (!this.areCopied) return own[kind];
+		if (this.#isMapped[kind](entry[kind])) return entry[kind];
+		const warning = `this user namespace has no ${kind.toUpperCase()} ${entry[kind]}, so its files get ${own[kind]}`;
+		if (!this.#warned.has(warning)) this.#log(warning);
+		this.#warned.add(warning);
+		return own[kind];
+	}
+}
