@@ -8,6 +8,8 @@ readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getf
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
 readonly TEST_PACKAGES=(age btrfs-progs build-essential chromium curl debhelper debian-archive-keyring e2fsprogs git haproxy inotify-tools kmod man-db nftables nginx procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
+# The services that must survive the updates of a follower.
+readonly DNS_PACKAGES=(bind9 bind9-dnsutils dnsmasq-base)
 readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=26
 # The pinned Node.js, as npm ships it.
@@ -107,10 +109,14 @@ install_packages() {
 	[ ${#missing[@]} -gt 0 ] || return 0
 	is_root || fail "missing Debian packages: ${missing[*]}" "As root: apt-get install ${missing[*]}"
 	say "installing ${missing[*]}"
-	# The tests need only the program. Its package would start a web server on port 80.
-	if [[ " ${missing[*]} " = *" nginx "* ]] && [ -d /run/systemd/system ] && [ ! -e /usr/sbin/nginx ]; then
-		systemctl mask --quiet nginx.service && say "masked nginx.service; to use it, run: systemctl unmask nginx"
-	fi
+	# The tests need only the programs. Their packages would start servers on ports 80 and 53.
+	local server service
+	for server in nginx:nginx bind9:named; do
+		service=${server#*:}
+		if [[ " ${missing[*]} " = *" ${server%:*} "* ]] && [ -d /run/systemd/system ] && [ ! -e "/usr/sbin/$service" ]; then
+			systemctl mask --quiet "$service.service" && say "masked $service.service; to use it, run: systemctl unmask $service"
+		fi
+	done
 	local updated=
 	apt_knows "${missing[@]}" || { apt-get update -q && updated=yes; }
 	# Stale lists name files that the Debian mirror no longer has, so update them and retry once.

@@ -2,38 +2,18 @@
 import {type ExecutionContext} from 'ava';
 import {createAdmin} from '../support/cluster/admin.ts';
 import {Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {createGrant, HFS_CONFIG} from '../support/cluster/grants.ts';
 import {readDocumentedCommands} from '../support/documents/documented.ts';
 import {checkCommands} from '../support/documents/run-documented.ts';
 import {cutPower, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {asNobody, hfsConfigPath} from '../support/programs.ts';
+import {asNobody} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {TEST_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-const HFS_CONFIG = [process.execPath, hfsConfigPath];
-
-/** Creates a grant, and saves its credential as /srv/NAME.grant on the holder. */
-const createGrant = async (
-	member: Host,
-	holder: Host,
-	name: string,
-	...directories: string[]
-): Promise<void> => {
-	const token = await runHfsConfig(
-		member,
-		'grant',
-		'create',
-		name,
-		...directories.flatMap(each => ['--read', each]),
-	);
-	await holder.writeFile(
-		`/srv/${name}.grant`,
-		await holder.run([...HFS_CONFIG, 'grant', 'redeem'], {input: token}),
-	);
-};
 
 /** Starts a follower without root in /srv/NAME. Its hook, if any, appends each release to /srv/NAME.d/runs. */
 const startFollower = async (host: Host, name: string, hook?: string): Promise<HostProcess> => {
@@ -96,9 +76,11 @@ const checkFiles = async (t: ExecutionContext, host: Host, follower: HostProcess
 	await host.shell('echo edited >/srv/a/web/sub/file');
 	await follower.waitForOutput(/reverting a local edit of "web\/sub\/file"/);
 	await waitForText(host, '/srv/a/web/sub/file', 'plain\n');
-	await waitFor(async () => (await host.shell('grep -rl plain /srv/a')) === '/srv/a/web/sub/file\n', {
-		what: 'grep finds the file once',
-	});
+	await follower.waitForOutput(/moved the local version/);
+	t.is(
+		await host.shell('grep -rl plain /srv/a; cat /srv/a/.hekafs/edits/*/web/sub/file'),
+		'/srv/a/web/sub/file\nedited\n',
+	);
 	t.is((await host.exec(['grep', '-r', 'secret\\|db', '/srv/a/web'])).exitCode, 1);
 };
 
@@ -120,7 +102,11 @@ nativeTest(
 
 		await host.shell(`rm ${ROOT}/web/sub/file`);
 		await runHfsConfig(host, 'purge', 'web/sub', '--yes');
-		t.is((await host.exec(['grep', '-r', 'plain', '/srv/a'])).exitCode, 1);
+		t.is(
+			(await host.exec(['grep', '-r', 'plain\\|edited\\|sub/file', '/srv/a', '--exclude=status.json']))
+				.exitCode,
+			1,
+		);
 		follower.signal('SIGKILL');
 		await follower.exited;
 		const purge = await host.hfs(['purge', 'web', '--yes']);

@@ -173,7 +173,8 @@ nativeTest(
 		await using watcher = await web.spawn([
 			'python3',
 			'/srv/build/native-tests/support/clients/watch-tree.py',
-			`${COPY}/nginx`,
+			COPY,
+			'nginx',
 		]);
 		await using nginx = await web.spawn([...AS_USER, ...NGINX.split(' ')]);
 		await site.waitUntilLive();

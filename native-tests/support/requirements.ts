@@ -69,6 +69,10 @@ const CHECKS = {
 	age: {missing: 'age', check: () => hasProgram('age')},
 	haproxy: {missing: 'haproxy', check: () => hasProgram('haproxy')},
 	nginx: {missing: 'nginx', check: () => hasProgram('nginx')},
+	dns: {
+		missing: 'dnsmasq, named, dig (packages dnsmasq-base, bind9, bind9-dnsutils)',
+		check: () => ['dnsmasq', 'named', 'dig'].every(hasProgram),
+	},
 	rsync: {missing: 'rsync', check: () => hasProgram('rsync')},
 	namespaces: {missing: 'permission to create namespaces (unshare)', check: canUnshare},
 	overlayfs: {missing: 'overlayfs in the kernel', check: () => hasFilesystem('overlay')},

@@ -1,15 +1,16 @@
-"""Usage: watch-tree.py DIRECTORY. Prints each different state of the tree as a JSON object of paths and contents."""
+"""Usage: watch-tree.py COPY NAME. Prints each different state of a directory of a follower as a JSON object of paths and
+contents. It skips the readings during which the status file changes or says that an update is under way."""
 import json
 import os
 import sys
 import time
 
-top = sys.argv[1]
+top = os.path.join(*sys.argv[1:])
 
 
 def identify():
-    stat = os.stat(top)
-    return stat.st_ino, stat.st_ctime_ns
+    with open(os.path.join(sys.argv[1], ".hekafs/status.json")) as file:
+        return json.load(file)
 
 
 def read_tree():
@@ -29,8 +30,7 @@ last = None
 while True:
     before = identify()
     files = read_tree()
-    # A reading that overlaps the replacement of the directory is of two trees.
-    if identify() == before and files != last:
+    if identify() == before and not before["isUpdating"] and files != last:
         print(json.dumps(files), flush=True)
         last = files
     time.sleep(0.01)
