@@ -32,6 +32,10 @@ const startPopulatedDaemon = async (t: ExecutionContext): Promise<LocalDaemon> =
 
 const describeTree = async (daemon: LocalDaemon): Promise<string> => (await daemon.shell(DESCRIBE)).stdout;
 
+/** Drops the mtimes of the files in `tenants` and `links`, which a restore replaces and so makes newer. */
+const omitReplacedTimes = (tree: string): string =>
+	tree.replaceAll(/^(f \d+ \d+ \d+) \S+(?= \d+ {2}\.\/(?:tenants|links)\/)/gm, '$1');
+
 nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 	await using daemon = await startPopulatedDaemon(t);
 	const before = await describeTree(daemon);
@@ -59,7 +63,7 @@ nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 
 	const restored = await daemon.hfs('restore', file, '--delete', '--yes', '--json');
 	t.is(restored.exitCode, 0, restored.stderr);
-	t.is(await describeTree(daemon), before);
+	t.is(omitReplacedTimes(await describeTree(daemon)), omitReplacedTimes(before));
 	const {kept} = JSON.parse(restored.stdout) as {kept: string};
 	t.is(statSync(kept).mode & 0o777, 0o600);
 	t.regex(
@@ -68,7 +72,11 @@ nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 	);
 	t.regex((await daemon.hfs('restore', kept, '--delete', '--yes')).stderr, /tenants\/key: 600 -> 640/);
 	t.is((await daemon.hfs('restore', kept, '--delete', '--yes', '--widen')).exitCode, 0);
-	t.is(await describeTree(daemon), modified, 'the safety backup undoes the restore');
+	t.is(
+		omitReplacedTimes(await describeTree(daemon)),
+		omitReplacedTimes(modified),
+		'the safety backup undoes the restore',
+	);
 });
 
 soakTest(NEEDS, 'tar.gz and tar archives restore completely', async t => {
@@ -243,7 +251,7 @@ nativeTest(
 			await daemon.shell('echo changed >"$1"/tenants/key');
 			const restored = await daemon.hfs('restore', file, '--identity', identity, '--yes', '--json');
 			t.is(restored.exitCode, 0, restored.stderr);
-			t.is(await describeTree(daemon), before);
+			t.is(omitReplacedTimes(await describeTree(daemon)), omitReplacedTimes(before));
 			const {kept} = JSON.parse(restored.stdout) as {kept: string};
 			const extract = 'age -d -i "$1" "$2" | tar --zstd -xO ./tenants/key';
 			t.is((await daemon.exec(['sh', '-c', extract, 'sh', identity, kept])).stdout, 'changed\n');

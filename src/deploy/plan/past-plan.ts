@@ -36,11 +36,9 @@ export interface PastPlan {
 export const listParents = (path: BytePath): readonly BytePath[] =>
 	path === '' ? [] : ['', ...listAncestors(path)];
 
-/** The history does not follow the mtime of a directory, and a file is not replaced for its mtime alone. */
+/** The history does not follow the mtime of a directory. */
 const adoptMtime = (past: DigestedFile, current: DigestedFile | undefined): DigestedFile =>
-	current?.kind === past.kind && (past.kind === 'directory' || past.digest === current.digest)
-		? {...past, mtime: current.mtime}
-		: past;
+	current?.kind === 'directory' && past.kind === 'directory' ? {...past, mtime: current.mtime} : past;
 
 /** A plan, and the files that it restores. Disposal removes them. */
 export interface FetchedPlan extends PastPlan, Disposable {

@@ -33,13 +33,16 @@ export interface RestorePlan {
 	readonly inTheWay: readonly BytePath[];
 }
 
-/** @param isRoot Ignore the mtime, which also changes with the internal `.hekafs` directory. */
+/**
+ * Only the mtime of a directory counts, since a replaced file never gets a former one.
+ * @param isRoot Ignore the mtime, which also changes with the internal `.hekafs` directory.
+ */
 const sameAttributes = (a: DigestedFile, b: DigestedFile, isRoot = false): boolean =>
 	a.kind === b.kind &&
 	a.uid === b.uid &&
 	a.gid === b.gid &&
 	a.mode === b.mode &&
-	(isRoot || (a.mtime.sec === b.mtime.sec && a.mtime.nsec === b.mtime.nsec)) &&
+	(isRoot || a.kind !== 'directory' || (a.mtime.sec === b.mtime.sec && a.mtime.nsec === b.mtime.nsec)) &&
 	a.digest === b.digest;
 
 /** Plans the actions for all non-directories, preserving hard links, and counts the unchanged ones. */

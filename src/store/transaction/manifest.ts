@@ -30,7 +30,7 @@ export interface TransactionRequest extends Pick<
 	readonly login?: number | undefined;
 	/** A private local directory that stands for the root, and has the new entries with their attributes. */
 	readonly source: string;
-	/** Which entries get their mtime from the source. */
+	/** Which entries get their mtime from the source. A file that replaces an entry never does. */
 	readonly times: 'none' | 'files' | 'all';
 	/** Sorted by path, with each path once. */
 	readonly changes: readonly RequestedChange[];
@@ -57,6 +57,18 @@ export const formatStamp = ({kind, ino, mode, uid, gid, size, mtime, ctimeMs}: S
 
 /** Returns the size of a regular file from its `formatStamp`; 0 for any other entry, or none. */
 export const parseStampSize = (stamp = ''): number => Number(stamp.split(' ')[5] ?? 0);
+
+/**
+ * Returns, by written path, the latest mtime in seconds among the entries that it and its hard links replace; 0 if these
+ * are no regular files. A path that replaces nothing is absent.
+ */
+export const listFormerMtimes = ({changes, expected}: TransactionRequest): ReadonlyMap<BytePath, number> => {
+	const [stamps, latest] = [new Map(expected), new Map<BytePath, number>()];
+	for (const {what, path, linkOf = path} of changes)
+		if (what === 'write' && stamps.has(path))
+			latest.set(linkOf, Math.max(latest.get(linkOf) ?? 0, Number(stamps.get(path)!.split(' ')[6] ?? 0)));
+	return latest;
+};
 
 /** Returns the size of a regular file; 0 for any other entry, or none. */
 export const getContentSize = (state: FileState | null | undefined): number =>

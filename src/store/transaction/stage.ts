@@ -28,6 +28,7 @@ import {statAt, buildFdPath, readXattrsAt} from '../mirror/source.ts';
 import {TransactionDirectory} from './directory.ts';
 import {
 	isDirectoryState,
+	listFormerMtimes,
 	type RequestedChange,
 	type CommittedState,
 	toStagedName,
@@ -98,9 +99,19 @@ export const readSource = async (
 	return {states: new Map(await mapSettled(present, read)), contents};
 };
 
+type Mtime = Pick<CommittedState, 'mtimeSec' | 'mtimeNsec'>;
+
+/**
+ * Returns the mtime of a file that replaces another: the time of its writing, but in a later second than its predecessor's.
+ * BIND reloads only a zone that is newer, and nginx and rsync compare whole seconds.
+ */
+const advanceMtime = (written: Mtime, formerSec: number): Mtime =>
+	written.mtimeSec > formerSec ? written : {mtimeSec: formerSec + 1, mtimeNsec: 0};
+
 /**
  * Sets the attributes of an open file or directory. Omits the calls that would change nothing, since each goes to all
  * servers.
+ * @param formerSec The mtime of the entry that the file replaces, which overrides `setsTime`.
  * @returns The resulting state.
  * @throws The system error.
  */
@@ -108,8 +119,9 @@ export const setEntryAttributes = async (
 	file: fs.FileHandle,
 	wanted: CommittedState,
 	setsTime: boolean,
+	formerSec?: number,
 ): Promise<CommittedState> => {
-	const {uid, gid, mode, xattrs, mtimeSec, mtimeNsec} = wanted;
+	const {uid, gid, mode, xattrs} = wanted;
 	const found = await statOrThrow(file.fd, '');
 	if (found.uid !== uid || found.gid !== gid) await file.chown(uid, gid);
 	for (const [name, value] of xattrs)
@@ -125,9 +137,13 @@ export const setEntryAttributes = async (
 		);
 	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
 	if (found.mode !== mode) await file.chmod(mode & 0o7777);
+	let time: Mtime = setsTime ? wanted : found;
+	if (formerSec !== undefined) time = advanceMtime(found, formerSec);
+	const {mtimeSec, mtimeNsec} = time;
 	const mtime = {sec: BigInt(mtimeSec), nsec: mtimeNsec};
-	if (setsTime) orThrow(await pooled.utimensat(AT_FDCWD, procFdPath(file.fd), mtime, mtime), 'utimensat');
-	return {...found, uid, gid, mode, xattrs, ...(setsTime && {mtimeSec, mtimeNsec})};
+	if (time !== found)
+		orThrow(await pooled.utimensat(AT_FDCWD, procFdPath(file.fd), mtime, mtime), 'utimensat');
+	return {...found, uid, gid, mode, xattrs, mtimeSec, mtimeNsec};
 };
 
 /** Creates a name, which an attempt on an earlier mount may have left behind. */
@@ -144,12 +160,13 @@ const stageFile = async (
 	name: BytePath,
 	wanted: CommittedState,
 	setsTime: boolean,
+	formerSec: number | undefined,
 ): Promise<CommittedState> => {
 	const [full, {target, uid, gid}] = [buildFdPath(directory, name), wanted];
 	if (target === undefined) {
 		await using file = await recreate(full, async () => fs.open(full, 'wx', wanted.mode & 0o777));
 		await fs.writeFile(file, readContent());
-		return await setEntryAttributes(file, wanted, setsTime);
+		return await setEntryAttributes(file, wanted, setsTime, formerSec);
 	}
 	await recreate(full, async () => fs.symlink(pathToBytes(target), full));
 	await fs.lchown(full, uid, gid);
@@ -167,10 +184,12 @@ const stageFile = async (
  */
 export const stageEntries = async (
 	{volume, files}: TransactionDirectory,
-	{source, changes, times}: TransactionRequest,
+	request: TransactionRequest,
 	{states: wanted, contents}: SourceEntries,
 	onStaged: (done: number, total: number) => void,
 ): Promise<ReadonlyMap<BytePath, CommittedState>> => {
+	const {source, changes, times} = request;
+	const formerSecs = listFormerMtimes(request);
 	const written = changes.filter(({what}) => what === 'write');
 	const staged = new Map<BytePath, CommittedState>();
 	/** Relative to `files`. */
@@ -210,7 +229,7 @@ export const stageEntries = async (
 		);
 	await stageEach(kinds.get('file') ?? [], async ({path}, directory, name) => {
 		const readContent = () => contents.get(path)?.data ?? createReadStream(fullPath(source, path));
-		return stageFile(readContent, directory, name, wanted.get(path)!, times !== 'none');
+		return stageFile(readContent, directory, name, wanted.get(path)!, times !== 'none', formerSecs.get(path));
 	});
 	await stageEach(kinds.get('link') ?? [], async ({linkOf}, directory, name, base) => {
 		await succeedsUnless(

@@ -91,15 +91,7 @@ test('skips equal entries, replaces different ones and creates missing ones', t 
 	t.deepEqual(same.changes, []);
 	t.is(same.same, 4);
 	t.deepEqual(lines(archive, tree({})), ['make d', 'make d/f', 'make s']);
-	for (const different of [
-		{mode: 0o600},
-		{uid: 5},
-		{gid: 5},
-		{mtime: {sec: 2n, nsec: 5}},
-		{mtime: {sec: 1n, nsec: 6}},
-		{digest: 'y'},
-		{kind: 'symlink' as FileKind},
-	]) {
+	for (const different of [{mode: 0o600}, {uid: 5}, {gid: 5}, {digest: 'y'}, {kind: 'symlink' as FileKind}]) {
 		const current = tree({
 			'': directory(1, {mtime: {sec: 9n, nsec: 9}}),
 			d: directory(2),
@@ -110,6 +102,9 @@ test('skips equal entries, replaces different ones and creates missing ones', t 
 	}
 	const adjusted = tree({d: directory(2, {mode: 0o700}), 'd/f': entry(3), s: entry(4, {kind: 'symlink'})});
 	t.deepEqual(lines(archive, adjusted), ['adjust d']);
+	const mtime = {sec: 1n, nsec: 6};
+	const touched = tree({d: directory(2, {mtime}), 'd/f': entry(3, {mtime}), s: entry(4, {kind: 'symlink'})});
+	t.deepEqual(lines(archive, touched), ['adjust d'], 'a file is not replaced for its mtime alone');
 });
 
 test('preserves extra entries by default, and otherwise removes them deepest first', t => {
