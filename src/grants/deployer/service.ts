@@ -20,6 +20,7 @@ const COMMANDS_MAX = 8;
 const QUEUE = {intervalMs: 100, timeoutMs: 60_000};
 /** A pattern of `--exclude` can take any time. The memory is as for a plugin. */
 const LIMITS = ['prlimit', '--core=0', '--cpu=300', `--data=${2 ** 30}`, '--', 'nice', '-n', '5'];
+const END_WITH_PARENT = ['setpriv', '--pdeathsig', 'TERM', '--'];
 
 export interface CommandServiceOptions {
 	readonly mountpoint: string;
@@ -40,7 +41,7 @@ export class CommandService {
 
 	/**
 	 * Yields the command's output. If the holder disconnects or is revoked, the command gets SIGTERM, on which it still
-	 * completes a commit and `--rollback-on-failure`.
+	 * completes a commit and its rollback.
 	 * @throws DisclosedError HEKAFS_BUSY if too many commands keep running.
 	 */
 	async *run(input: AsyncIterable<Buffer>, {grant, signal}: GrantContext): AsyncGenerator<Uint8Array> {
@@ -89,7 +90,7 @@ export class CommandService {
 		// Casts: the subprocess sends nothing else.
 		const output = on(events, 'data', {close: ['end']}) as AsyncIterable<[Uint8Array]>;
 		const {TMPDIR = '/var/tmp'} = process.env;
-		const child = spawnSandboxed([...LIMITS, process.execPath, PROGRAM, SERVE_ARGUMENT], {
+		const child = spawnSandboxed([...END_WITH_PARENT, ...LIMITS, process.execPath, PROGRAM, SERVE_ARGUMENT], {
 			env: {TMPDIR},
 			// Like a supervisor, it has to clean up, also when hekafsd stops.
 			isSupervisor: true,

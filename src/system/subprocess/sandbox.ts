@@ -20,7 +20,10 @@ export interface SandboxOptions {
 	readonly input?: Uint8Array;
 	/** Receives the IPC messages of a Node.js subprocess (`process.send`). */
 	readonly onMessage?: (message: unknown) => void;
-	/** Whether the process ends its own descendants on SIGTERM. It then gets that signal, and no memory limit. */
+	/**
+	 * Whether the process ends its own descendants on SIGTERM. It then gets that signal, and no memory limit, and must
+	 * itself notice the death of its parent.
+	 */
 	readonly isSupervisor?: boolean;
 }
 
@@ -57,10 +60,9 @@ export const spawnSandboxedChild: SandboxSpawner = (argv, {env, input, onMessage
 	const stdin = input === undefined ? 'ignore' : 'pipe';
 	const stdio: StdioOptions = [stdin, 'pipe', 'pipe', ...(onMessage === undefined ? [] : ['ipc' as const])];
 	// setpriv ensures that the process dies even if its parent is killed.
-	const wrapper = isSupervisor
-		? ['--pdeathsig', 'TERM', '--']
-		: ['--pdeathsig', 'KILL', '--', '/bin/sh', '-c', LIMITS, 'sh'];
-	const child = spawn('setpriv', [...wrapper, ...argv], {
+	const wrapper = isSupervisor ? [] : ['setpriv', '--pdeathsig', 'KILL', '--', '/bin/sh', '-c', LIMITS, 'sh'];
+	const [program, ...args] = [...wrapper, ...argv];
+	const child = spawn(program!, args, {
 		stdio,
 		detached: true,
 		cwd: '/',

@@ -1,6 +1,7 @@
 /**
  * Runs one program for `runSupervised`: `supervisor-process LIMIT_MS PROGRAM`. As a subreaper, this process inherits every
- * orphan, so no descendant outlives it, whatever its process group or session.
+ * orphan, so no descendant outlives it, whatever its process group or session. It needs no program but sh,
+ * since followers run in small images.
  */
 import {spawn} from 'node:child_process';
 import {closeSync, writeFileSync} from 'node:fs';
@@ -40,18 +41,29 @@ ignoreSystemError(() => writeFileSync('/proc/self/oom_score_adj', '0'));
 // Before the start, so that a signal cannot leave the program without its supervisor.
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const)
 	process.on(signal, () => child.kill('SIGKILL'));
+// The parent has died.
+process.once('disconnect', () => child.kill('SIGKILL'));
+process.channel?.unref();
 process.on('SIGCHLD', () => {
 	if (child.exitCode !== null || child.signalCode !== null) return;
-	for (const pid of listChildren()) if (pid !== child.pid) reapChild(pid);
+	for (const pid of listChildren()) if (pid !== child.pid && pid !== guard.pid) reapChild(pid);
 });
 
 const [input, output] = [openPipe(), openPipe()];
-const child = spawn('setpriv', ['--pdeathsig', 'KILL', '--', program], {
+// If the program cannot be started, sh says why and exits with 126 or 127.
+const child = spawn('/bin/sh', ['-c', 'exec "$0"', program], {
 	stdio: [input.read, output.write, output.write],
 	// Otherwise `kill 0` in a script would reach this process.
 	detached: true,
 });
-for (const fd of [input.read, output.write]) closeSync(fd);
+// Only this process has the other end of the guard's pipe, so the program ends even if this process is killed.
+const lifeline = openPipe();
+const guard = spawn('/bin/sh', ['-c', 'read -r _; kill -9 "-$0"', String(child.pid)], {
+	stdio: [lifeline.read, 'ignore', 'ignore'],
+	detached: true,
+});
+guard.unref();
+for (const fd of [input.read, output.write, lifeline.read]) closeSync(fd);
 
 // The program need not read its input.
 const writer = process.stdin.pipe(
@@ -71,6 +83,7 @@ const timer = setTimeout(() => {
 
 child.once('exit', (code, signal) => {
 	clearTimeout(timer);
+	if (guard.kill('SIGKILL')) reapChild(guard.pid!, true);
 	const killed = killDescendants();
 	const drainTimer = setTimeout(() => reader.destroy(), OUTPUT_DRAIN_MS);
 	void drained.then(() => {
