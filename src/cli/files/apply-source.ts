@@ -23,6 +23,8 @@ const MAGIC = [
 /** The offset of `ustar` in a tar header; see tar(5). */
 const TAR_MAGIC_AT = 257;
 
+const USE_FILE_OPTION = 'To store it as the content of the file PATH, add --file.';
+
 const nameSource = (source: string): string => (source === '-' ? 'standard input' : source);
 
 /** Whether a source is a directory, and so neither an archive nor a file. */
@@ -55,7 +57,8 @@ const spoolSource = async (source: string, spool: UnpackDirectory, signal: Abort
 	});
 	const start = await buffer(createReadStream(file, {end: TAR_MAGIC_AT + 4}));
 	const compression = MAGIC.find(([, magic]) => magic.test(start.toString('hex')))?.[0] ?? ('none' as const);
-	return {file, start, compression};
+	const isArchive = compression !== 'none' || start.toString('latin1', TAR_MAGIC_AT) === 'ustar';
+	return {file, start, compression, isArchive};
 };
 
 /** Extracts an archive. Throws as `extractSafely`. */
@@ -67,13 +70,33 @@ export const extractSource = async (
 	withOwners = true,
 ): Promise<ExtractedArchive> => {
 	using spool = new UnpackDirectory();
-	const {file, compression} = await spoolSource(source, spool, signal, getMaxArchiveBytes(limits));
+	const {file, start, compression, isArchive} = await spoolSource(
+		source,
+		spool,
+		signal,
+		getMaxArchiveBytes(limits),
+	);
 	return await extractSafely(
 		{file, compression, limits, signal},
 		{withXattrs: false, refusesAcls, withOwners},
 	).catch((error: unknown) => {
-		if (error instanceof Error) error.message = error.message.replace(file, nameSource(source));
-		throw error;
+		if (!(error instanceof HekafsError)) throw error;
+		const [name, {code}] = [nameSource(source), error];
+		error.message = error.message.replace(file, name);
+		if (code !== 'HEKAFS_STATE_INVALID' && code !== 'HEKAFS_PROGRAM_MISSING') throw error;
+		// Only tar can tell, since the oldest format has no magic number.
+		if (!isArchive)
+			throw new HekafsError(
+				'HEKAFS_STATE_INVALID',
+				`${name} is ${start.length === 0 ? 'empty' : 'not a tar archive'}, and PATH is not an existing file`,
+				{remedy: `Nothing was changed. ${USE_FILE_OPTION}`},
+			);
+		throw new HekafsError(code, error.message, {
+			remedy:
+				code === 'HEKAFS_PROGRAM_MISSING'
+					? `${error.remedy!} A directory as SOURCE needs no program.`
+					: `Nothing was changed. Use another archive. ${USE_FILE_OPTION}`,
+		});
 	});
 };
 
@@ -89,16 +112,15 @@ export const readSourceFile = async (
 	{isExplicit, takesAccess, maxBytes}: {isExplicit: boolean; takesAccess: boolean; maxBytes: number},
 	signal: AbortSignal,
 ): Promise<SourceFile> => {
-	const {file, start, compression} = await spoolSource(source, spool, signal, maxBytes);
+	const {file, start, isArchive} = await spoolSource(source, spool, signal, maxBytes);
 	const stats = source === '-' ? undefined : statSync(source);
 	const access =
 		stats?.isFile() === true ? {mode: stats.mode & 0o7777, uid: stats.uid, gid: stats.gid} : undefined;
-	const isArchive = compression !== 'none' || start.toString('latin1', TAR_MAGIC_AT) === 'ustar';
 	if (!isExplicit && (isArchive || (start.length === 0 && access === undefined)))
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
 			`${nameSource(source)} is ${isArchive ? 'an archive' : 'empty'}, and PATH is not a directory`,
-			{remedy: 'Nothing was changed. To store it as the content of that file, add --file.'},
+			{remedy: `Nothing was changed. ${USE_FILE_OPTION}`},
 		);
 	if (access !== undefined && takesAccess) requireNoAcl(source);
 	return {file, access};

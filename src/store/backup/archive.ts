@@ -6,8 +6,10 @@ import fs, {closeSync, createReadStream, createWriteStream, openSync} from 'node
 import {posix} from 'node:path';
 import {createInterface} from 'node:readline';
 import {type Readable, Writable} from 'node:stream';
+import {text} from 'node:stream/consumers';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../../system/errors.ts';
+import {describeInstallation} from '../../system/packages.ts';
 import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {NEVER_STORED_XATTRS} from '../../system/posix/xattr.ts';
@@ -98,7 +100,7 @@ const keepOpenOptions = (fd: number) =>
 	}) as const;
 
 const isClosedPipe = (error: Error): boolean =>
-	hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ERR_STREAM_PREMATURE_CLOSE');
+	hasErrorCode(error, 'EPIPE', 'ECONNRESET', 'ECANCELED', 'ERR_STREAM_PREMATURE_CLOSE');
 
 /** Where and how an archive is written. */
 export interface ArchiveTarget {
@@ -213,6 +215,19 @@ export interface ArchiveSource {
 	readonly signal: AbortSignal;
 }
 
+/** The tar of BusyBox fails on the options. @throws HekafsError HEKAFS_PROGRAM_MISSING. */
+const requireGnuTar = async (): Promise<void> => {
+	await using tar = new Subprocess('tar', ['--version']);
+	if ((await text(tar.child.stdout)).includes('GNU tar')) return;
+	throw new HekafsError(
+		'HEKAFS_PROGRAM_MISSING',
+		'an archive needs GNU tar, but the tar in PATH is another',
+		{
+			remedy: describeInstallation('tar'),
+		},
+	);
+};
+
 const openArchive = (file: string): number => {
 	try {
 		return openSync(file, 'r');
@@ -267,6 +282,7 @@ const pipeThroughTar = async (
 		);
 		const ended = await tar.ended;
 		signal.throwIfAborted();
+		if (ended.code !== 0) await requireGnuTar();
 		if (/No space left on device|Disk quota exceeded/.test(ended.stderr))
 			throw new HekafsError('HEKAFS_NO_SPACE', `not enough space to extract ${file}`, {
 				remedy:
