@@ -65,7 +65,11 @@ export const createMemberQueries = (
 			const isKnown = [getReport(), ...listReports()].some(mayHaveHooks) || followers.mayBeFailingOver('');
 			const asked = isKnown ? [] : listJoined().filter(({answers}) => answers !== false);
 			const askFollowers = async (): Promise<boolean> =>
-				!isKnown && (await followers.list()).some(({goneMs, hooks}) => goneMs === null && hooks.length > 0);
+				!isKnown &&
+				(await followers.list()).some(
+					({goneMs, hooks, mayHaveHooks: isUnknown}) =>
+						goneMs === null && (hooks.length > 0 || isUnknown === true),
+				);
 			const answers = await Promise.all([askFollowers(), ...asked.map(async ({uuid}) => askForHooks(uuid))]);
 			line(JSON.stringify(isKnown || answers.includes(true)));
 			return {text: ''};

@@ -39,8 +39,8 @@ export class Plugins {
 		const {tasks, scaleInterval, plugins} = this.#options;
 		this.#watch = watchPluginFolder(plugins, tasks, scaleInterval, async () => {
 			await this.#reload();
-			// A validator that failed to load is retried even if its file stays the same.
-			return this.validation.validators.problems.length > 0;
+			// A plugin that failed to load is retried even if its file stays the same.
+			return this.validation.validators.problems.length + this.hooks.problems.length > 0;
 		});
 	}
 

@@ -1,6 +1,11 @@
 /** The endpoints that the key of a grant can reach. The gateway serves no others. */
 import * as z from 'zod';
-import {followerReportSchema, hookResultsSchemas, turnSchema} from '../cluster/api/hook-protocol.ts';
+import {
+	followerReportSchema,
+	hookResultsSchemas,
+	pathSchema,
+	turnSchema,
+} from '../cluster/api/hook-protocol.ts';
 import {type Access, type Grant} from './grant.ts';
 
 /** A POST. */
@@ -49,10 +54,11 @@ export const GRANT_ENDPOINTS = {
 			hook: z.string().max(255),
 			patterns: z.array(z.string()).max(64).readonly(),
 			parallel: z.number().min(1).optional(),
+			changes: z.array(pathSchema).readonly().optional(),
 			state: turnSchema.omit({lost: true}).extend({release: z.string().max(64).optional()}),
 			sequence: z.number(),
 		}),
-		maxBodyBytes: 4096,
+		maxBodyBytes: 6144,
 	},
 	/** Runs a command of hfs_config; see deployer/protocol.ts. Only a grant that may deploy can make changes with it. */
 	'/v1/grant/command': {access: 'read', kind: 'duplex', cost: 40},

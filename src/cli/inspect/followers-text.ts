@@ -17,8 +17,8 @@ const HOOK_STATES = {
 const describeState = ({goneMs, problem, isCurrent, hooks}: ListedFollower): string => {
 	if (goneMs !== null) return `last seen ${formatAge(goneMs)}`;
 	if (problem !== null) return problem;
-	const busy = hooks.flatMap(({name, state}) =>
-		state === 'ready' ? [] : [`hook ${name} ${HOOK_STATES[state]}`],
+	const busy = hooks.flatMap(({name, state, problem: cause}) =>
+		state === 'ready' ? [] : [`hook ${name} ${HOOK_STATES[state]}${cause === undefined ? '' : `: ${cause}`}`],
 	);
 	return [...(isCurrent ? [] : ['updating']), ...busy].join(', ') || 'current';
 };

@@ -111,7 +111,7 @@ const listFollowers = async (context: CommandContext): Promise<ExitCode> => {
 		createPainter(context.terminal.outColours),
 		Infinity,
 	);
-	const values = followers.map(({directories, ...rest}) => ({
+	const values = followers.map(({directories, mayHaveHooks: _internal, ...rest}) => ({
 		...rest,
 		directories: directories.map(path => pathToBytes(path).toString()),
 	}));

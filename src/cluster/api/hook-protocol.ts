@@ -9,7 +9,7 @@ const MAX_REASON_CHARS = 500;
 
 // Control characters from a peer must not reach logs or terminals.
 export const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
-const pathSchema = z.string().transform(assumeBytePath);
+export const pathSchema = z.string().transform(assumeBytePath);
 export const hookResultsSchemas = {
 	request: z.object({id: z.string(), path: pathSchema.optional()}),
 	reply: z.object({
@@ -57,6 +57,8 @@ const turnRecordSchema = z.object({
 	/** The paths within which the hook's files are, and those that the node may read. */
 	scope: z.array(pathSchema).readonly(),
 	readable: z.array(pathSchema).readonly(),
+	/** See `HookTurn.changes`. HekaFS 0.6.0 does not send it. */
+	changes: z.array(pathSchema).readonly().optional(),
 });
 export type TurnRecord = z.output<typeof turnRecordSchema>;
 export const turnRecordsSchema = z.object({records: z.array(turnRecordSchema).readonly()});
@@ -84,6 +86,8 @@ export const followerReportSchema = z.object({
 			z.object({
 				name: reasonSchema,
 				state: z.enum(['ready', 'waiting', 'running', 'retrying', 'failing', 'unusable']),
+				/** Why it is unusable. HekaFS 0.6.0 does not send it. */
+				problem: reasonSchema.optional(),
 			}),
 		)
 		.max(64)
@@ -103,6 +107,8 @@ export const followerListSchema = z
 			/** The time since the follower was lost; null while it is connected and responds. */
 			goneMs: counterSchema.nullable(),
 			isCurrent: z.boolean(),
+			/** Whether `hooks` may be incomplete, because the follower has not reported since it connected. */
+			mayHaveHooks: z.boolean().optional(),
 			answer: hookResultsSchemas.reply.optional(),
 		}),
 	)

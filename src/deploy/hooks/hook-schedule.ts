@@ -80,6 +80,8 @@ export class HookSchedule {
 	#running = false;
 	/** The paths that the service may have read with other content. They need a run even if they are reverted. */
 	readonly #suspect = new Set<BytePath>();
+	/** The paths that transactions have changed since the last run began. */
+	readonly #committed = new Set<BytePath>();
 	/** Whether a scan has followed the last run, or the restart. */
 	#isChecked = true;
 	/** Whether the last run had the same content as its predecessor. */
@@ -145,10 +147,26 @@ export class HookSchedule {
 		return !this.#running && nowMs >= dueMs;
 	}
 
-	/** Records the result of a scan. */
-	recordScan(stamps: FileStamps, nowMs: number): void {
+	/** Call before `recordScan`, once for each transaction. No scan need see the state between two of them. */
+	recordCommit(paths: readonly BytePath[]): void {
+		for (const path of new Set(paths))
+			(this.#committed.has(path) ? this.#suspect : this.#committed).add(path);
+	}
+
+	/** Call before `recordScan` if the files have had a state that no scan has seen. A rewritten file then needs a run. */
+	recordGap(): void {
+		[this.#isChecked, this.#isRepetition] = [false, false];
+	}
+
+	/**
+	 * Records the result of a scan. A change needs a run even if it is reverted, since the service may have started meanwhile.
+	 * @param replaced The paths that may be in the middle of a replacement, whose rejection needs no run.
+	 */
+	recordScan(stamps: FileStamps, nowMs: number, replaced: ReadonlySet<BytePath> = new Set()): void {
 		this.#lastScan = stamps;
 		const base = this.#lastAttempt ?? this.#lastSuccess;
+		const differing = diffStamps(base, stamps, withoutTimes);
+		for (const path of differing) if (!replaced.has(path)) this.#suspect.add(path);
 		if (!this.#isChecked) {
 			// A rewritten file may have had other content in between. One repetition is enough, since the hook itself may
 			// rewrite it in each run.
@@ -156,7 +174,7 @@ export class HookSchedule {
 				this.#suspect.add(path);
 			this.#isChecked = !this.#running;
 		}
-		const isSame = hasSameContent(base, stamps);
+		const isSame = differing.length === 0;
 		if (isSame && this.#lastAttempt !== undefined) this.#lastAttempt = stamps;
 		else if (isSame) this.#lastSuccess = stamps;
 		const changed = !isSame || this.#suspect.size > 0 || this.#isRequested;
@@ -191,7 +209,7 @@ export class HookSchedule {
 		this.#lastSuccess = filterStamps(this.#lastSuccess, matches);
 		this.#lastScan = filterStamps(this.#lastScan, matches);
 		if (this.#lastAttempt !== undefined) this.#lastAttempt = filterStamps(this.#lastAttempt, matches);
-		for (const paths of [this.#attempted, this.#suspect])
+		for (const paths of [this.#attempted, this.#suspect, this.#committed])
 			for (const path of paths) if (!matches(decodePath(path))) paths.delete(path);
 		if (this.#failures > 0) this.#retryDueMs = nowMs;
 		this.#failures = 0;
@@ -208,6 +226,7 @@ export class HookSchedule {
 		for (const path of this.unconfirmed) this.#attempted.add(path);
 		this.#isRequested = false;
 		this.#suspect.clear();
+		this.#committed.clear();
 		this.#isRepetition = hasSameContent(this.#lastAttempt ?? this.#lastSuccess, stamps);
 		this.#lastAttempt = stamps;
 		this.#isChecked = false;

@@ -23,7 +23,7 @@ import {type HookTree, ReplacementDetector, scanTree} from './hook-scan.ts';
 import {HookTreeReader} from './hook-tree.ts';
 import {NO_TURN, type TurnPeers, type TurnState} from './hook-turn.ts';
 import {HookStateStore} from './hook-state.ts';
-import {Hooks, HOOKS_FOLDER} from './hooks.ts';
+import {Hooks, HOOKS_FOLDER, type UnusableHook} from './hooks.ts';
 import {LinkedHookFinder} from './linked-hooks.ts';
 
 /** Interval of the hook loop while a scan or a hook is about to be due. */
@@ -39,7 +39,7 @@ export interface HookSource {
 	readonly viewChanged: TaskEvent;
 	/** Returns the same object for as long as reads are current; undefined while they may be stale. */
 	getView(): object | undefined;
-	/** Returns a number that changes when earlier scans may have missed files. */
+	/** Counts the states of the tree whose changes are not passed to `onRecords`. */
 	getEpoch(): number;
 	/** Returns access to the tree for one scan. Call it only while there is a view. */
 	open(): Promise<TreeAccess>;
@@ -121,6 +121,8 @@ export class HookService {
 	#needsScan = false;
 	/** `HookSource.getEpoch` at the last scan. */
 	#epoch: number | undefined;
+	/** The same for the last scan that the hooks have received. */
+	#recordedEpoch = Infinity;
 	#problem: string | undefined;
 	/** Whether `#problem` keeps all hooks from running although the tree is available. */
 	#isPaused = false;
@@ -227,11 +229,12 @@ export class HookService {
 		const found = run === undefined ? this.#findUnusable(id, path) : this.#listUnusableNamed(run.hook);
 		const isComplete = haveRunsEnded && found !== undefined;
 		const unusable = found ?? [];
-		const watched = this.all.flatMap(({name, patterns}) =>
-			results.some(({hook, problem}) => hook === name && problem !== null) ? [{hook: name, patterns}] : [],
-		);
 		// The caller reads the results incrementally, so these must come last.
 		const failures = unusable.filter(({name}) => isComplete && !results.some(({hook}) => hook === name));
+		const failed = this.all.filter(({name}) =>
+			results.some(({hook, problem}) => hook === name && problem !== null),
+		);
+		const watched = [...failed, ...failures].map(({name, patterns}) => ({hook: name, patterns}));
 		return {
 			isComplete,
 			results: [...results, ...failures.map(({name, problem}) => ({hook: name, problem}))],
@@ -267,7 +270,7 @@ export class HookService {
 	}
 
 	/** Returns the unusable hooks that are meant for files at or below a path; undefined while that is not known yet. */
-	#findUnusable(id: string, path: BytePath | undefined): Hooks['problems'] | undefined {
+	#findUnusable(id: string, path: BytePath | undefined): readonly UnusableHook[] | undefined {
 		if (path === undefined) return [];
 		const named = this.#hooks.listUnusable(path);
 		const others = this.#hooks.listUnusable('').filter(hook => !named.includes(hook));
@@ -284,7 +287,7 @@ export class HookService {
 	}
 
 	/** The problem of the whole folder has its path as the name. */
-	#listUnusableNamed(hook: string): Hooks['problems'] {
+	#listUnusableNamed(hook: string): readonly UnusableHook[] {
 		return this.#hooks.listUnusable('').filter(({name}) => name === hook || isAbsolute(name));
 	}
 
@@ -361,7 +364,7 @@ export class HookService {
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
 		this.#needsScan = false;
-		this.#epoch = source.getEpoch();
+		const epoch = (this.#epoch = source.getEpoch());
 		const {revision, queries} = this.commits;
 		try {
 			const tree = await this.#openTree(this.#reader);
@@ -378,6 +381,8 @@ export class HookService {
 				if ([...linked].some(path => !this.#linked.has(path))) this.#needsScan = true;
 				this.#linked = linked;
 				const replaced = this.#replacements.update(files, this.isValidated, this.#now());
+				if (epoch > this.#recordedEpoch + 1) for (const hook of this.all) hook.recordGap();
+				this.#recordedEpoch = epoch;
 				this.commits.recordScan(this.all, files);
 				this.#hooks.recordScan(stamps, this.#now(), replaced);
 				this.commits.answerQueries(queries, this.all, {files, linked});

@@ -10,6 +10,7 @@
  * Tickets only order the waiting nodes; the invariant does not depend on them.
  *
  * Followers cannot be asked. They take part through a relay, which stores their state on all members before it replies.
+ * The relay selects the nodes by their changed files, so a turn is valid only for the files that its claim has named.
  */
 import * as z from 'zod';
 import {type NodeUuid} from '../../membership/ids.ts';
@@ -17,8 +18,10 @@ import {type Member} from '../../membership/report.ts';
 import {nodeUuidSchema} from '../../membership/schema.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
+import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {withTimeout} from '../../system/util/wait.ts';
+import {summarizePaths} from './path-summary.ts';
 
 /** A stopped rollout can last for days, and is polled this many times less often. */
 const STOPPED_FACTOR = 4;
@@ -79,7 +82,7 @@ export interface TurnPeers {
 	readonly relay?: (
 		hook: string,
 		state: TurnState,
-		settings: Pick<TurnHook, 'parallel' | 'patterns'>,
+		settings: Pick<TurnHook, 'parallel' | 'patterns'> & {readonly changes: readonly BytePath[]},
 	) => Promise<RelayedTurns | null>;
 	/** Set on a follower, which must tell the relay of each change. */
 	readonly isFollower?: boolean;
@@ -100,6 +103,8 @@ export interface TurnHook {
 	readonly hasFailed: boolean;
 	/** Whether the next run ignores the failures of other nodes. */
 	readonly isForced: boolean;
+	/** Lists the paths on whose present state the hook has yet to succeed. */
+	readonly listChanges: () => readonly BytePath[];
 }
 
 /** Another node, as last seen. */
@@ -149,6 +154,8 @@ export class HookTurn {
 	#relayed: RelayedTurns | null = {states: [], waiting: 0};
 	/** The members of `#seen` that came from the relay, which also notices their silence. */
 	#relayedNodes = new Set<NodeUuid>();
+	/** The changes that the relay has received with the last claim. */
+	#claimed: readonly BytePath[] = [''];
 	/** The `#summary` that the relay has received. */
 	#told = '';
 
@@ -192,9 +199,14 @@ export class HookTurn {
 		return !hasFailed && !isForced && this.stoppedBy.length > 0;
 	}
 
+	/** The changed paths, as the relay needs them. */
+	get changes(): readonly BytePath[] {
+		return summarizePaths(this.#getHook().listChanges());
+	}
+
 	/** Starts a run if the turn has been granted, and otherwise queues for it. @returns Whether the run may start. */
 	take(): boolean {
-		if (this.#phase === 'granted' && this.#state.activeMs > 0 && (!this.#needsProof || this.#isProven)) {
+		if (this.#phase === 'granted' && this.#isGrantValid) {
 			[this.#phase, this.#sinceMs, this.#ticket] = ['running', this.#now(), 0];
 			return true;
 		}
@@ -262,6 +274,11 @@ export class HookTurn {
 
 	get #hasNews(): boolean {
 		return this.#peers.isFollower === true && this.#summary !== this.#told;
+	}
+
+	get #isGrantValid(): boolean {
+		const isClaimed = (path: BytePath): boolean => this.#claimed.some(each => isWithin(path, each));
+		return this.#state.activeMs > 0 && (!this.#needsProof || this.#isProven) && this.changes.every(isClaimed);
 	}
 
 	get #isProven(): boolean {
@@ -392,8 +409,9 @@ export class HookTurn {
 	/** Updates `#seen` from the relay. @returns Its reply. */
 	async #askRelay(): Promise<RelayedTurns['states']> {
 		const {relay, tasks} = this.#peers;
-		const summary = this.#summary;
-		const request = relay!(this.#name, this.#state, this.#getHook());
+		const [summary, {changes}, {parallel, patterns}] = [this.#summary, this, this.#getHook()];
+		if (this.#phase === 'claiming') this.#claimed = changes;
+		const request = relay!(this.#name, this.#state, {parallel, patterns, changes});
 		this.#relayed = await withTimeout(request, times.turnClaimMs, () => null, tasks.clock);
 		if (this.#relayed === null) return [];
 		this.#told = summary;

@@ -2,7 +2,7 @@
  * Loads and runs the hooks of a folder, and reloads them when their files change.
  */
 import {stat} from 'node:fs/promises';
-import {dirname, join} from 'node:path';
+import {join} from 'node:path';
 import {isDeepStrictEqual} from 'node:util';
 import pLimit from 'p-limit';
 import {type PluginsReport} from '../../membership/report.ts';
@@ -13,9 +13,7 @@ import {type SettingEntry} from '../../system/util/settings.ts';
 import {pollUntil, realClock} from '../../system/util/wait.ts';
 import {
 	type PluginFile,
-	type PluginFolderScan,
 	type PluginProblem,
-	checkFolderPermissions,
 	readIntendedPatterns,
 	scanPluginFolder,
 } from '../plugins/folder.ts';
@@ -206,17 +204,22 @@ class Hook {
 		this.#configureTurn();
 	}
 
+	/** See `HookSchedule.recordGap`. */
+	recordGap(): void {
+		this.#schedule.recordGap();
+	}
+
 	/** @param stamps Stamps of the files that match any hook; this hook selects its own. */
-	recordScan(stamps: FileStamps, nowMs: number): void {
+	recordScan(stamps: FileStamps, nowMs: number, replaced: readonly BytePath[] = []): void {
 		const before = this.status;
-		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs);
+		this.#schedule.recordScan(filterStamps(stamps, this.#matches), nowMs, new Set(replaced));
 		const {state, hasChanges} = this.#schedule;
 		this.#hasRestarted ??= hasChanges;
 		this.#turn?.noteRelease();
 		void this.#save();
 		if (!isDeepStrictEqual(this.status, before)) this.#options.changed();
 		if (hasChanges) return;
-		// After a rollback, a node that the rollout had not reached has succeeded on the present content.
+		// The transaction has changed nothing that counts, or a run has already begun on its files.
 		for (const resolve of this.#observers.splice(0))
 			resolve(state === 'ready' ? {problem: undefined} : this.#lastResult);
 	}
@@ -234,11 +237,13 @@ class Hook {
 	}
 
 	/**
-	 * Call before `recordScan`.
+	 * Call before `recordScan`, with the paths of a transaction.
 	 * @returns The result of the next run; undefined if the hook does not run for these paths.
 	 */
 	async observeNextRun(paths: readonly BytePath[]): Promise<Pick<HookResult, 'problem'> | undefined> {
-		if (!paths.some(path => this.#matches(decodePath(path)))) return undefined;
+		const own = paths.filter(path => this.#matches(decodePath(path)));
+		if (own.length === 0) return undefined;
+		this.#schedule.recordCommit(own);
 		return new Promise(resolve => this.#observers.push(resolve));
 	}
 
@@ -325,6 +330,7 @@ class Hook {
 			limitMs: this.#settings.limitMs,
 			hasFailed: this.#hasFailed,
 			isForced: this.#isForced,
+			listChanges: () => this.#schedule.unconfirmed,
 		});
 		this.#turn ??= new HookTurn(this.name, peers, getHook, () => {
 			void this.#save();
@@ -496,7 +502,7 @@ export class Hooks {
 	 * @returns Whether the hooks or the problems have changed.
 	 */
 	async reload(nowMs: number): Promise<boolean> {
-		const {files, problems, refused = []} = await this.#scanFolder();
+		const {files, problems} = await scanPluginFolder(this.#options.directory, false);
 		let changed = this.#updateProblems(problems);
 		const names = new Set(files.map(({name}) => name));
 		for (const [name, hook] of this.#hooks) {
@@ -515,7 +521,7 @@ export class Hooks {
 			changed = true;
 		}
 		this.#unusable = await Promise.all(
-			[...this.problems, ...refused].map(async each => ({
+			this.problems.map(async each => ({
 				...each,
 				patterns: await readIntendedPatterns(join(this.#options.directory, each.name)),
 			})),
@@ -534,7 +540,7 @@ export class Hooks {
 	 */
 	recordScan(stamps: FileStamps, nowMs: number, replaced: readonly BytePath[] = []): void {
 		for (const hook of this.#hooks.values()) {
-			hook.recordScan(stamps, nowMs);
+			hook.recordScan(stamps, nowMs, replaced);
 			hook.startIfDue(replaced, nowMs);
 		}
 	}
@@ -542,24 +548,6 @@ export class Hooks {
 	/** Kills all running hooks. */
 	stop(): void {
 		for (const hook of this.#hooks.values()) hook.stop();
-	}
-
-	/**
-	 * Write access to the plugin folder allows replacing `hooks.d`, so no hook is loaded then. The validators report
-	 * that problem, so the hooks are only listed as `refused`.
-	 */
-	async #scanFolder(): Promise<PluginFolderScan & {readonly refused?: readonly PluginProblem[]}> {
-		const {directory} = this.#options;
-		const none = {files: [], problems: []};
-		let problem: string | undefined;
-		try {
-			problem = await checkFolderPermissions(dirname(directory));
-		} catch {
-			return none;
-		}
-		const scan = await scanPluginFolder(directory, false);
-		if (problem === undefined) return scan;
-		return {...none, refused: [...scan.files, ...scan.problems].map(({name}) => ({name, problem}))};
 	}
 
 	/** A hook whose new version is invalid stays loaded, so that it keeps its pending changes and its part in a rollout. */

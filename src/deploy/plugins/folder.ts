@@ -8,6 +8,7 @@ import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
 import {type SettingsRead} from '../../system/util/settings.ts';
 import {hasPathsSetting, parseCommandPatterns, parseHeaderSettings} from './header.ts';
+import {checkFirstLine} from './interpreter.ts';
 import {resolveTrustedPath} from './trusted-path.ts';
 
 /** A validator or hook that passed the ownership check. */
@@ -52,7 +53,7 @@ export const isIgnored = (name: string): boolean => isHiddenOrBackup(name) || DO
  * @returns Why no plugin in the folder may be run; undefined if the folder is safe.
  * @throws ENOENT if the folder does not exist, whether or not the directories above it are safe.
  */
-export const checkFolderPermissions = async (directory: string): Promise<string | undefined> => {
+const checkFolderPermissions = async (directory: string): Promise<string | undefined> => {
 	await stat(directory);
 	const trusted = await resolveTrustedPath(directory);
 	return 'problem' in trusted ? trusted.problem : undefined;
@@ -121,12 +122,15 @@ const inspectEntry = async (
 	const trusted = await resolveTrustedPath(file);
 	if ('problem' in trusted) return {name, problem: trusted.problem};
 	const {path, stats} = trusted;
+	const header = isModule ? '' : await readHeader(path);
+	const problem = await checkFirstLine(header);
+	if (problem !== undefined) return {name, problem};
 	return {
 		name,
 		file,
 		kind: isModule ? 'module' : 'command',
 		stamp: [stats.ino, stats.size, stats.mtimeMs, stats.ctimeMs].join(' '),
-		settings: parseHeaderSettings(isModule ? '' : await readHeader(path)),
+		settings: parseHeaderSettings(header),
 	};
 };
 

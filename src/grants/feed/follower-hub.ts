@@ -47,7 +47,7 @@ interface KnownFollower {
 	readonly name: string;
 	readonly grant: Grant;
 	stream: Stream | undefined;
-	report: Pick<ListedFollower, 'release' | 'problem' | 'hooks'>;
+	report: Pick<ListedFollower, 'release' | 'problem' | 'hooks' | 'mayHaveHooks'>;
 	/** The size of its largest report. */
 	reportBytes: number;
 	/** By the ID that the follower knows. */
@@ -276,7 +276,7 @@ export class FollowerHub {
 			name: machine === grant.name ? machine : `${grant.name}@${machine}`,
 			grant,
 			stream,
-			report: {problem: null, hooks: [], ...before?.report, release},
+			report: {problem: null, hooks: [], ...before?.report, release, mayHaveHooks: true},
 			reportBytes: before?.reportBytes ?? 0,
 			answers: new Map(),
 			silentSinceMs: undefined,

@@ -110,18 +110,25 @@ export class FollowerService {
 		for (const record of records) this.#turns.add(record);
 		const own = [...new Set(records.map(({hook}) => hook))].flatMap(hook => {
 			const state = hooks.getTurn({from: self, hook});
-			const patterns = hooks.all.find(({name}) => name === hook)?.patterns;
+			const {patterns, turn} = hooks.all.find(({name}) => name === hook) ?? {};
 			if (state === null || patterns === undefined) return [];
 			return [
-				{...this.#describeOwn(hook, patterns), state: {...state, lost: undefined}, sequence: Date.now()},
+				{
+					...this.#describeOwn(hook, patterns),
+					changes: turn?.changes,
+					state: {...state, lost: undefined},
+					sequence: Date.now(),
+				},
 			];
 		});
 		return {records: own};
 	}
 
 	/** The followers' part in the rollouts of this member's hooks. */
-	readonly relay: NonNullable<TurnPeers['relay']> = async (hook, state, {patterns, parallel}) =>
-		Promise.resolve<RelayedTurns>(this.#turns.find({...this.#describeOwn(hook, patterns), state}, parallel));
+	readonly relay: NonNullable<TurnPeers['relay']> = async (hook, state, {patterns, parallel, changes}) =>
+		Promise.resolve<RelayedTurns>(
+			this.#turns.find({...this.#describeOwn(hook, patterns), changes, state}, parallel),
+		);
 
 	/** See `KnownFollowers.list`. A follower that has changed its member is listed once. */
 	readonly list = async (question?: FollowerQuestion): Promise<readonly ListedFollower[]> => {

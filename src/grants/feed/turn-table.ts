@@ -1,8 +1,9 @@
 /**
  * The states of followers in rollouts, which every member stores (see src/deploy/hooks/hook-turn.ts). Performs no I/O.
  *
- * Two nodes share the rollouts of a hook if it has the same name and common files on both, and each may read all files
- * of the other's hook. So a follower neither learns of, nor stops, a rollout of files outside its grant.
+ * Two nodes share a rollout if the hook has the same name and common files on both. If one may not read all files of the
+ * other's hook, they share it only while the other has a change in the common files. So a follower neither learns of, nor
+ * stops, a rollout of only files outside its grant.
  */
 import {type TurnRecord} from '../../cluster/api/hook-protocol.ts';
 import {type RelayedTurns, type TurnState} from '../../deploy/hooks/hook-turn.ts';
@@ -29,13 +30,22 @@ export const computeHookScope = (patterns: readonly string[], readable: readonly
 		readable,
 	);
 
-type Audience = Pick<TurnRecord, 'scope' | 'readable'>;
+type Audience = Pick<TurnRecord, 'scope' | 'readable' | 'changes'>;
 
-const mayReadFiles = ({readable}: Audience, {scope}: Audience): boolean =>
-	scope.every(path => readable.some(directory => isWithin(path, directory)));
+/** Whether the present rollout of a node is of files that another may read. @param common The files of both hooks. */
+const isVisibleTo = (
+	{readable}: Audience,
+	{scope, changes = []}: Audience,
+	common: readonly BytePath[],
+): boolean => {
+	const mayRead = (path: BytePath): boolean => readable.some(directory => isWithin(path, directory));
+	return scope.every(mayRead) || intersectPaths(changes.filter(mayRead), common).length > 0;
+};
 
-const sharesRollouts = (a: Audience, b: Audience): boolean =>
-	mayReadFiles(a, b) && mayReadFiles(b, a) && intersectPaths(a.scope, b.scope).length > 0;
+const sharesRollout = (a: Audience, b: Audience): boolean => {
+	const common = intersectPaths(a.scope, b.scope);
+	return common.length > 0 && isVisibleTo(a, b, common) && isVisibleTo(b, a, common);
+};
 
 interface StoredTurn extends TurnRecord {
 	readonly heardMs: number;
@@ -77,7 +87,7 @@ export class TurnTable {
 	/** @returns False if the grant has too many records. */
 	add(record: TurnRecord): boolean {
 		this.#prune();
-		const {hook, node, grant, state, scope, readable, sequence} = record;
+		const {hook, node, grant, state, scope, readable, changes, sequence} = record;
 		const [heardMs, before] = [this.#now(), this.#hooks.get(hook)?.get(node)];
 		if (before !== undefined && before.sequence > sequence && heardMs - before.heardMs < times.turnClaimMs)
 			return true;
@@ -91,7 +101,7 @@ export class TurnTable {
 		const turns = this.#hooks.get(hook) ?? new Map<NodeUuid, StoredTurn>();
 		this.#hooks.set(
 			hook,
-			turns.set(node, {...record, heardMs, releases, audience: JSON.stringify([scope, readable])}),
+			turns.set(node, {...record, heardMs, releases, audience: JSON.stringify([scope, readable, changes])}),
 		);
 		return true;
 	}
@@ -112,7 +122,7 @@ export class TurnTable {
 			if (!shared.has(key))
 				shared.set(
 					key,
-					(turn.grant === undefined || this.#isValid(turn.grant)) && sharesRollouts(asker, turn),
+					(turn.grant === undefined || this.#isValid(turn.grant)) && sharesRollout(asker, turn),
 				);
 			if (!shared.get(key)!) continue;
 			const isProof = turn.state.isCurrent === true && turn.state.release === release;

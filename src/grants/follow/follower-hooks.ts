@@ -1,5 +1,6 @@
 /** Runs hooks on a follower's files, with the code of the members. */
-import {watchPluginFolder} from '../../deploy/folder-watcher.ts';
+import {isDeepStrictEqual} from 'node:util';
+import {type FolderWatch, watchPluginFolder} from '../../deploy/folder-watcher.ts';
 import {type HookResultsReply, HookService, type HookSource} from '../../deploy/hooks/hook-service.ts';
 import {type TurnPeers} from '../../deploy/hooks/hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
@@ -10,6 +11,11 @@ import {type GrantBody} from '../endpoints.ts';
 import {type HookQuestion} from '../follow-protocol.ts';
 import {type LocalTree} from './local-tree.ts';
 
+type HookList = GrantBody<'/v1/grant/report'>['hooks'];
+
+/** A report must have room for the problems of all hooks. */
+const PROBLEM_CHARS = 300;
+
 export interface FollowerHooksOptions extends Pick<HookSource, 'viewChanged' | 'getView' | 'getEpoch'> {
 	/** Path of the plugin folder. */
 	readonly plugins: string;
@@ -19,6 +25,8 @@ export interface FollowerHooksOptions extends Pick<HookSource, 'viewChanged' | '
 	readonly relay: NonNullable<TurnPeers['relay']>;
 	/** Called when `list` or an answer may have changed. */
 	readonly changed: () => void;
+	/** Receives each new result of `list`. */
+	readonly setStatus: (hooks: HookList) => void;
 }
 
 /** Hides whatever is not in the release, such as a cache that a service writes there. */
@@ -32,10 +40,12 @@ const openTree = (tree: LocalTree): TreeAccess => {
 
 export class FollowerHooks {
 	readonly #service: HookService;
-	readonly #stopWatching: () => void;
+	readonly #options: FollowerHooksOptions;
+	#watch: FolderWatch | undefined;
+	#listed: HookList = [];
 
 	constructor(options: FollowerHooksOptions) {
-		const {plugins, tree, self, tasks, relay, changed} = options;
+		const {plugins, tree, self, tasks, relay} = (this.#options = options);
 		this.#service = new HookService(
 			{
 				plugins,
@@ -51,28 +61,38 @@ export class FollowerHooks {
 				peers: {self, list: () => [], ask: async () => Promise.resolve(null), relay, isFollower: true},
 				nameNode: node => node,
 				setHooksReason: () => undefined,
-				changed,
+				changed: () => this.#publish(),
 				log: tasks.log,
 			},
 			// The members have validated the files.
 			async () => Promise.resolve(undefined),
 		);
-		const reload = async (): Promise<void> => ((await this.#service.reload()) ? changed() : undefined);
-		const watch = watchPluginFolder(
-			plugins,
-			tasks,
-			intervalMs => intervalMs,
-			async () => reload().then(() => false),
-		);
-		watch.wake();
-		this.#stopWatching = watch.stop;
 	}
 
-	/** Lists the hooks, for the follower's report. */
-	list(): GrantBody<'/v1/grant/report'>['hooks'] {
+	/** Loads the hooks, and reloads them from now on. Until it resolves, `list` lacks them. */
+	async load(): Promise<void> {
+		const {plugins, tasks} = this.#options;
+		const reload = async (): Promise<boolean> => {
+			if (await this.#service.reload()) this.#publish();
+			// A missing interpreter can be installed without a change of the folder.
+			return this.#service.problems.length > 0;
+		};
+		await reload();
+		this.#watch = watchPluginFolder(plugins, tasks, intervalMs => intervalMs, reload);
+		this.#watch.wake();
+	}
+
+	/** Lists the hooks, for the follower's report. The unusable ones come first. */
+	list(): HookList {
+		const {all, problems} = this.#service;
+		const usable = all.filter(hook => !problems.some(({name}) => name === hook.name));
 		return [
-			...this.#service.all.map(({name, status: {state}}) => ({name, state})),
-			...this.#service.problems.map(({name}) => ({name, state: 'unusable' as const})),
+			...problems.map(({name, problem}) => ({
+				name,
+				state: 'unusable' as const,
+				problem: problem.slice(0, PROBLEM_CHARS),
+			})),
+			...usable.map(({name, status: {state}}) => ({name, state})),
 		].slice(0, 64);
 	}
 
@@ -82,8 +102,14 @@ export class FollowerHooks {
 
 	/** Kills the running hooks. */
 	async stop(): Promise<void> {
-		this.#stopWatching();
+		this.#watch?.stop();
 		this.#service.stop();
 		await Promise.all(this.#service.all.map(async hook => hook.flush()));
+	}
+
+	#publish(): void {
+		const hooks = this.list();
+		if (!isDeepStrictEqual(hooks, this.#listed)) this.#options.setStatus((this.#listed = hooks));
+		this.#options.changed();
 	}
 }

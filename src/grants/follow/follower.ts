@@ -223,15 +223,17 @@ export class Follower {
 			tasks,
 			relay: this.#relay,
 			changed: this.#reports.wake,
+			setStatus: hooks => copy.setStatus({hooks}),
 			viewChanged: this.#viewChanged,
 			getView: () =>
 				copy.release !== null && this.#view?.revision === copy.revision ? this.#view : undefined,
 			getEpoch: () => copy.revision,
 		});
+		await this.#hooks.load();
 	}
 
-	readonly #relay: NonNullable<TurnPeers['relay']> = async (hook, state, {patterns, parallel}) => {
-		const request = {instance: this.#instance, hook, patterns, parallel, state, sequence: Date.now()};
+	readonly #relay: NonNullable<TurnPeers['relay']> = async (hook, state, settings) => {
+		const request = {instance: this.#instance, hook, ...settings, state, sequence: Date.now()};
 		return ((await this.#call('/v1/grant/turn', request)) as RelayedTurns | undefined) ?? null;
 	};
 

@@ -27,6 +27,8 @@ interface FollowerStatus {
 	problem: string | null;
 	/** `copy` is the directory that has the edited files, once they are reverted. */
 	lastEdit: {readonly at: string; readonly paths: readonly string[]; readonly copy?: string} | null;
+	/** From `FollowerHooks.list`. */
+	hooks: readonly object[];
 }
 
 const readHeader = (header: unknown): FeedHeader => {
@@ -75,7 +77,7 @@ export class LocalCopy {
 		this.#log = tasks.log;
 		const saved: Partial<FollowerStatus> = tree.meta.readJson(STATUS_FILE) ?? {};
 		const {contactAt = null, member = null, lastEdit = null} = saved;
-		this.#status = {release: null, isUpdating: false, contactAt, member, problem: null, lastEdit};
+		this.#status = {release: null, isUpdating: false, contactAt, member, problem: null, lastEdit, hooks: []};
 		this.#finishInterrupted();
 		this.#status.release = tree.state?.release ?? null;
 		if (tree.state !== undefined) this.#checkRelease(tree.scan());

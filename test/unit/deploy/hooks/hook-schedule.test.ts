@@ -42,15 +42,38 @@ const beginRollout = (): HookSchedule => {
 	return schedule;
 };
 
-test('a rollout skips files that have returned to the content, mode and owner of the last run', t => {
+test('a rollout skips rewritten files with the content, mode and owner of the last run', t => {
 	const schedule = beginRollout();
 	schedule.endRun(true, 0);
 	t.true(schedule.needsCheck);
-	for (const stamps of [GOOD, BAD, REVERTED]) schedule.recordScan(stamps, 0);
+	for (const stamps of [GOOD, REVERTED]) schedule.recordScan(stamps, 0);
 	t.like(schedule, {state: 'ready', needsCheck: false});
 	schedule.recordScan(files({a: '3 40 600 0 0 good='}), 0);
 	t.deepEqual(schedule.beginRun(0), ['a']);
 });
+
+const FAILED_RELEASES: Record<string, (schedule: HookSchedule) => void> = {
+	'a scan has seen it': schedule => schedule.recordScan(BAD, 0),
+	'a scan has seen a removal': schedule => schedule.recordScan(files({}), 0),
+	'no scan has seen its transaction'(schedule) {
+		for (const _ of ['release', 'rollback']) schedule.recordCommit([assumeBytePath('a')]);
+	},
+	'the scans have skipped a state': schedule => schedule.recordGap(),
+};
+
+for (const [how, receive] of Object.entries(FAILED_RELEASES))
+	test(`a hook that has not run on a release runs once after its rollback, if ${how}`, t => {
+		const schedule = beginRollout();
+		schedule.endRun(true, 0);
+		schedule.recordScan(GOOD, 0);
+		receive(schedule);
+		schedule.recordScan(REVERTED, 0);
+		t.deepEqual(schedule.beginRun(0), ['a']);
+		schedule.endRun(true, 0);
+		schedule.recordCommit([assumeBytePath('a')]);
+		schedule.recordScan(REVERTED, 0);
+		t.is(schedule.state, 'ready');
+	});
 
 test('a rollout runs for reverted files if a run may have read other content', t => {
 	const [during, unchecked, failed] = [beginRollout(), beginRollout(), beginRollout()];
@@ -132,9 +155,9 @@ test('batches all changes during a run into one further run', t => {
 	t.is(schedule.beginRun(1e9), undefined);
 });
 
-test('runs for a deleted file, but not for a change that was reverted within the delay', t => {
+test('runs for a deleted file, but not for a replacement that was rejected within the delay', t => {
 	const schedule = new HookSchedule(1000, A2B);
-	schedule.recordScan(files({b: '1'}), 0);
+	schedule.recordScan(files({b: '1'}), 0, new Set([assumeBytePath('a')]));
 	schedule.recordScan(A2B, 500);
 	t.is(schedule.beginRun(1e9), undefined);
 	schedule.recordScan(files({b: '1'}), 2000);

@@ -137,6 +137,8 @@ test('loads, replaces and unloads hooks, fails the runs of an invalid version, a
 	chmodSync(outer, 0o777);
 	t.true(await hooks.reload(0));
 	t.is(hooks.all.length, 0);
+	t.like(hooks.problems, [{name: inner}]);
+	t.true(logged.some(text => /^hook .*hooks\.d skipped: .* is writable by/.test(text)));
 	chmodSync(outer, 0o755);
 	chmodSync(inner, 0o777);
 	t.true(await hooks.reload(0));

@@ -67,3 +67,32 @@ test('reports plugins that are not executable, but not documentation, data or ba
 	const asHooks = await scanPluginFolder(directory, false);
 	t.deepEqual([asHooks.files, asHooks.problems.map(({name}) => name)], [[], ['module.js', 'script']]);
 });
+
+test('names the cause if a script cannot be started', async t => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-folder-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const script = '#!/bin/sh\n# hekafs-paths: a\n';
+	for (const [name, content] of Object.entries({
+		binary: '\u007FELF\0\r\n',
+		bom: `\uFEFF${script}`,
+		crlf: script.replaceAll('\n', '\r\n'),
+		data: `${script}cat <<END\r\n`,
+		missing: script.replace('/bin/sh', ' /no/\u001Bsh -e'),
+		utf16: Buffer.from(`\uFEFF${script}`, 'utf16le'),
+	}))
+		writeFileSync(join(directory, name), content, {mode: 0o755});
+	const {files, problems} = await scanPluginFolder(directory);
+	t.deepEqual(
+		files.map(({name}) => name),
+		['binary', 'data'],
+	);
+	t.deepEqual(
+		problems.map(({name, problem}) => `${name}: ${problem.split(';')[0]!}`),
+		[
+			'bom: it begins with a byte order mark (BOM)',
+			'crlf: it has Windows line ends (CRLF)',
+			String.raw`missing: its interpreter /no/\x1bsh is not installed`,
+			'utf16: it begins with a byte order mark (BOM)',
+		],
+	);
+});

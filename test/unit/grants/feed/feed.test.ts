@@ -5,6 +5,8 @@ import {join} from 'node:path';
 import {setImmediate as nextTurn} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import * as fc from 'fast-check';
+import {NO_FOLLOWERS} from '../../../../src/cluster/hook-reports.ts';
+import {createMemberQueries} from '../../../../src/cluster/member-queries.ts';
 import {FollowerHub, FOLLOWERS_PER_GRANT_MAX} from '../../../../src/grants/feed/follower-hub.ts';
 import {type FeedHeader} from '../../../../src/grants/follow-protocol.ts';
 import {LocalCopy} from '../../../../src/grants/follow/local-copy.ts';
@@ -25,6 +27,7 @@ import {
 	type TreeText,
 	writeEntry,
 } from '../../../support/follower-trees.ts';
+import {REPORT} from '../../../support/http-node.ts';
 
 const makeContext = (read: readonly string[], signal: AbortSignal, machine: string) => {
 	const grant = {id: read.join(), name: 'g', read: toPaths(...read), deploy: [], owners: []};
@@ -312,6 +315,25 @@ test('a follower is asked about a transaction only if that has changed its direc
 	const {questions} = await next();
 	t.like(questions, [{path: 'web/a'}]);
 	t.not(questions![0]!.id, 'second');
+});
+
+test('a deployment waits for a follower that has yet to report its hooks', async t => {
+	const {member, signal} = startMember(t, {web: 'directory 755'});
+	const followers = {...NO_FOLLOWERS, list: async () => member.hub.list()};
+	const queries = createMemberQueries(
+		() => ({...REPORT, plugins: null, members: []}),
+		() => [],
+		{sendOnce: () => t.fail()},
+		followers,
+	);
+	const answers: string[] = [];
+	const ask = async () => queries.hasHooks({line: (text: string) => answers.push(text)} as never);
+	await member.stream(['web'], signal).next();
+	await ask();
+	const report = {instance: 'i', release: null, problem: null, hooks: [], answers: []};
+	member.hub.addReport(report, makeContext(['web'], signal, 'm'));
+	await ask();
+	t.deepEqual(answers, ['true', 'false']);
 });
 
 test('the followers of one grant, and their reports, leave room for those of other grants', async t => {
