@@ -117,10 +117,12 @@ must "h2 has run it once for each" h2 'hfs_config plugins | grep -E "^slow +read
 expected=2 play "a node without the hook is an error" first.deb three run-hook.yml -e 'hekafs_hook=slow hekafs_hook_node=h3'
 printed "the error names the hook" 1 '^fatal.*the hook slow has not run'
 echo bad-route >"$work/proxy/routes"
-expected=2 deploy "a bad release times out" -e 'hekafs_deploy_rollback_on_failure=true hekafs_deploy_timeout=3s'
+expected=2 deploy "a bad release times out" -e hekafs_deploy_timeout=3s
 printed "the error names the rollback" 1 '^fatal.*the change was rolled back'
 unchanged "a rollback counts as no change"
-must "h2 has the previous release" h2 'grep new-route /etc/hekafs/proxy/routes && rm /etc/hekafs.d/hooks.d/slow'
+must "h2 has the previous release" h2 'grep new-route /etc/hekafs/proxy/routes'
+expected=2 deploy "a bad release is kept on request" -e 'hekafs_deploy_rollback_on_failure=false hekafs_deploy_timeout=1s'
+must "h2 has the bad release" h2 'grep bad-route /etc/hekafs/proxy/routes && rm /etc/hekafs.d/hooks.d/slow'
 play "h3 is retired" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'
 play "h3 is removed" first.deb removed

@@ -80,7 +80,7 @@ serves 222
 proxy 3 ' nonsense'
 exits "the validator rejects an invalid release" 6 h1 "$apply_proxy"
 proxy 4 ' bind 10.0.0.99:81'
-exits "a valid release that HAProxy cannot load fails" 1 h1 "$apply_proxy"
+exits "a valid release that HAProxy cannot load fails" 1 h1 "$apply_proxy --no-rollback"
 printed 1 'haproxy: failed' && printed 2 'haproxy: not run'
 id=$(get_id)
 exits "status shows the stopped rollout" 3 h1 'hfs_config status'
@@ -91,7 +91,7 @@ undo "$id"
 serves 222
 
 firewall drop
-exits "a release that cuts off its node fails" 1 h1 "$apply_firewall"
+exits "a release that cuts off its node fails" 1 h1 "$apply_firewall --no-rollback"
 printed 1 'nftables: failed' && printed 2 'nftables: not run'
 id=$(get_id) lost=$(sed -n 's/: nftables: failed.*//p' "$work/output")
 exits "the other nodes keep their quorum" 0 h1 'touch /etc/hekafs/written'
@@ -102,7 +102,7 @@ wait_until_healthy
 must "$lost has loaded the former rules" "$lost" 'nft list ruleset | grep "policy accept"'
 
 firewall drop ' ct state established accept'
-exits "a release that admits only established connections is rolled back" 1 h1 "$apply_firewall --rollback-on-failure"
+exits "a release that admits only established connections is rolled back" 1 h1 "$apply_firewall"
 printed 1 'nftables: failed' && printed 1 'the change was rolled back$'
 wait_until_healthy
 for host in h1 h2 h3; do must "$host has the former rules" $host 'nft list ruleset | grep "policy accept"'; done

@@ -215,9 +215,9 @@ nativeTest(NEEDS, 'a hook runs on one node at a time, stops at a failure, and ru
 		const log = await h1.shell(`cd ${ROOT}/rolling-runs; touch log; mv log old; sort -u old`);
 		return {exitCode, results: listResults(stdout), runs: log.split('\n').slice(0, -1)};
 	};
-	const deploy = async (release: string, option = '--wait') => {
+	const deploy = async (release: string) => {
 		await h1.writeFile('/srv/rolling/release', release);
-		return run('apply', '/srv/rolling', 'rolling', '--yes', option);
+		return run('apply', '/srv/rolling', 'rolling', '--yes');
 	};
 	const onAllNodes = (release: string) => ({
 		exitCode: 0,
@@ -226,10 +226,10 @@ nativeTest(NEEDS, 'a hook runs on one node at a time, stops at a failure, and ru
 	});
 	t.deepEqual(await deploy('1'), onAllNodes('1'));
 
-	const reverted = await deploy('bad', '--rollback-on-failure');
-	const [first] = reverted.runs[0]!.split(' ');
+	const reverted = await deploy('bad');
+	const [first] = reverted.runs.find(each => each.endsWith('bad'))!.split(' ');
 	t.like(reverted, {exitCode: 1});
-	t.deepEqual(reverted.runs, [`${first} 1`, `${first} bad`]);
+	t.deepEqual(reverted.runs, [...onAllNodes('1').runs, `${first} bad`].sort());
 	t.deepEqual(
 		reverted.results.filter(result => result !== 'not run'),
 		['failed', ...ALL_OK],
@@ -264,7 +264,7 @@ nativeTest(
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		const setGid = async (host: Host, gid: number) =>
 			host.shell(`sed -i /^deployed:/d /etc/group; echo deployed:x:${gid}: >>/etc/group`);
-		const apply = async () => h1.hfs(['apply', '/srv/owned', 'owned', '--yes']);
+		const apply = async () => h1.hfs(['apply', '/srv/owned', 'owned', '--yes', '--no-rollback']);
 		await h1.shell(
 			`mkdir /srv/owned; cd /srv/owned; touch a.key; echo '*.key 0640 root deployed' >.hekafs-access`,
 		);
@@ -314,7 +314,7 @@ nativeTest(
 		await installHook(t, cluster, 'first', DEFAULT_HOOK);
 		const deploy = async (release: string): Promise<string[]> => {
 			await h1.writeFile('/srv/first/release', `${release}\n`);
-			const {stdout, stderr} = await h1.hfs(['apply', '/srv/first', 'first', '--yes']);
+			const {stdout, stderr} = await h1.hfs(['apply', '/srv/first', 'first', '--yes', '--no-rollback']);
 			t.log(stderr);
 			return listResults(stdout);
 		};
@@ -337,7 +337,7 @@ nativeTest(
 		t.deepEqual(await listReleases(), releases);
 		const runs = await readRuns();
 		t.is(runs[0], '1 own\n1 own\n', 'the service may have restarted with the bad release');
-		t.is(runs.filter(each => each === '1 own\n').length, 1);
+		t.is(runs.filter(each => each === '1 own\n1 own\n').length, 2, 'so may that of any other node');
 
 		await h1.shell(
 			`echo changed >/run/own; install /run/own ${ROOT}/nodes/h2/new; mv ${ROOT}/nodes/h2/new ${ROOT}/nodes/h2/own`,
@@ -461,7 +461,7 @@ soakTest(
 			openssl req -x509 -newkey ed25519 -nodes -subj /CN=release${number} -keyout site.crt.key -out site.crt`,
 				[config],
 			);
-			return h1.hfs(['apply', '/srv/proxy', 'proxy', '--yes', '--rollback-on-failure']);
+			return h1.hfs(['apply', '/srv/proxy', 'proxy', '--yes']);
 		};
 		const checkCertificates = async (number: number): Promise<void> => {
 			for (const host of hosts)
@@ -492,7 +492,7 @@ soakTest(
 		t.is(await cluster.host(3).readFile(`${ROOT}/proxy/haproxy.cfg`), HAPROXY_CONFIG);
 		await checkCertificates(RELEASES);
 		t.false(client.output().includes('failed'), 'no request has failed');
-		t.is((await countRuns()).filter(runs => runs > RELEASES + 1).length, 1, 'only one node has restarted');
+		t.is((await countRuns()).filter(runs => runs === RELEASES + 2).length, 2, 'only one node has tried it');
 		t.regex(client.output(), /h2/, 'the client has failed over');
 	},
 );

@@ -5,9 +5,10 @@ import {ADMIN_ENV, type Admin, createAdmin} from '../support/cluster/admin.ts';
 import {ROOT} from '../support/cluster/cluster.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {runDocumentSection} from '../support/documents/run-documented.ts';
-import {repositoryPath} from '../support/programs.ts';
+import {hfsConfigPath, repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {bySize} from '../support/size.ts';
+import {bySize, TEST_TIMING} from '../support/size.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const GUIDE = 'docs/guides/CI.md';
@@ -114,11 +115,16 @@ nativeTest(
 			/your copies are in [^]*rejects that version: typo/,
 		);
 		await user(0, 'grep -rq typo .tmp; EDITOR="sed -i s/one/three/" hfs_config edit sites/shop/conf');
-		const failed = await user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes --rollback-on-failure');
+		const failed = await user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes');
 		t.regex(failed, /^h1: shop: failed: exited with code 1 bad\n[^]*the change was rolled back$/m);
+		t.regex(
+			await user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes --no-rollback'),
+			/stays in place/,
+		);
+		await user(0, 'echo three | hfs_config apply - sites/shop/conf --yes');
 		// A cancelled job is rolled back, whether or not it can wait for that.
 		const cancel = (signal: string): string => `rm -f started
-		hfs_config apply <(echo slow) sites/shop/conf --yes --rollback-on-failure &
+		hfs_config apply <(echo slow) sites/shop/conf --yes &
 		until [ -e started ]; do sleep 0.1; done; kill -${signal} $!; wait $!`;
 		t.regex(await user(1, cancel('TERM')), /interrupted by SIGTERM; the change was rolled back/);
 		await user(137, cancel('KILL'));
@@ -247,3 +253,69 @@ nativeTest(NEEDS, 'no command of a grant reveals or changes anything outside its
 		/the grant reader may not deploy/,
 	);
 });
+
+/** Logs each release of the common file, and fails for a bad one. */
+const siteHook = (name: string): string => `#!/bin/sh
+# hekafs-paths: small/site/** small/${name}/**
+# hekafs-delay: 0
+# hekafs-parallel: 1
+tee -a /srv/small/${name}.runs <"$HEKAFS_ROOT"/small/site/conf | grep -v bad
+`;
+
+nativeTest(
+	[...NEEDS, 'busybox'],
+	'with only BusyBox, followers with further files share a rollout, and name an unusable hook',
+	async t => {
+		const {admin, root, user, grant} = await start(t, 'small');
+		const {host} = admin;
+		await root(
+			0,
+			`mkdir small/bin small/site; busybox --install -s small/bin; ln -s ${process.execPath} small/bin/node
+			ln -s "$(command -v hfs_config)" small/bin/hfs_config
+			cd ${ROOT}; mkdir -p small/{site,a,b}; echo 1 | tee small/{site,a,b}/conf`,
+		);
+		await grant('--deploy small');
+		const startFollower = async (name: string) => {
+			await grant(`--read small/site --read small/${name}`, name);
+			const plugins = `/srv/${name}.d`;
+			await host.shell('printf %s "$1" >/run/plugin; install -D /run/plugin "$2"/hooks.d/site', [
+				siteHook(name),
+				plugins,
+			]);
+			const follow = ['follow', `/srv/${name}.copy`, '--grant', `/srv/${name}.grant`, '--plugins', plugins];
+			const follower = await host.spawn(
+				['env', 'PATH=/srv/small/bin', process.execPath, hfsConfigPath, ...follow],
+				TEST_TIMING,
+			);
+			await follower.waitForOutput(/hook site ran .* exit code 0/);
+			return follower;
+		};
+		await using _a = await startFollower('a');
+		await using b = await startFollower('b');
+		const small = async (exitCode: number, line: string) => user(exitCode, `PATH=/srv/work/bin; ${line}`);
+		const deploy = async (exitCode: number, release: string): Promise<string> => {
+			await host.writeFile('/srv/small/site/conf', `${release}\n`);
+			return small(exitCode, 'hfs_config apply site small/site --yes');
+		};
+
+		t.regex(await deploy(1, 'bad'), /the change was rolled back\n/);
+		const runs = await Promise.all(
+			['a', 'b'].map(async name => host.shell(`sed '3,$ {/bad/d}' /srv/small/${name}.runs | xargs`)),
+		);
+		t.deepEqual(runs.sort(), ['1 1\n', '1 bad 1\n']);
+		t.regex(await small(7, 'tar -cC site . | hfs_config apply - small/site --yes'), /needs GNU tar/);
+
+		for (const [script, cause] of [
+			['chmod 777 /srv/b.d', /writable by/],
+			[String.raw`chmod 755 /srv/b.d; sed -i 's/$/\r/' /srv/b.d/hooks.d/site`, /CRLF/],
+		] as const) {
+			await host.shell(script);
+			await b.waitForOutput(cause);
+			await waitFor(async () => cause.test(await root(0, 'hfs_config status --followers')), {
+				what: 'status names the cause',
+			});
+			t.regex(await host.readFile('/srv/b.copy/.hekafs/status.json'), cause);
+			t.regex(await deploy(1, '2'), new RegExp(`^b@h1: \\S+: failed: .*${cause.source}`, 'm'));
+		}
+	},
+);

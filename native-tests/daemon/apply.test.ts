@@ -275,6 +275,30 @@ nativeTest(NEEDS, 'unprivileged validators see the proposed tree, and all reject
 	await sh('cp web/bad mnt/etc/web/main; hfs apply src etc/other --yes; cp web/main mnt/etc/web/main');
 });
 
+nativeTest(NEEDS, 'each command gives a replaced file an mtime in a later second', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	folder.file(
+		'hooks.d/reload',
+		`#!/bin/sh\n# hekafs-paths: p/*\n# hekafs-delay: 0\ncd "$HEKAFS_ROOT"; [ -e p/zone ] || exit 0
+		stat -c %Y p/zone >>${daemon.directory}/times; ! grep bad p/zone`,
+		0o755,
+	);
+	const {sh, json} = await start(t, daemon, folder.flags);
+	await sh('echo 1 >src/zone; hfs apply src p --yes; hfs backup first.tar');
+	const {id} = await json('echo 2 >src/zone; hfs apply src p --yes');
+	await sh(`hfs undo ${id} --yes`);
+	// From here on, the clock is never ahead of the former mtime.
+	await sh(
+		'touch -d tomorrow mnt/p/zone; stat -c %Y mnt/p/zone >>times; echo 3 >src/zone; hfs apply src p --yes',
+	);
+	await sh('echo bad >src/zone; hfs apply src p --yes', 1);
+	await sh('hfs restore first.tar --yes; hfs restore p/zone@-1 --yes');
+	t.is(await sh('cat mnt/p/zone'), '3\n');
+	// A retry of the failed hook repeats a line.
+	t.is(await sh('uniq times | sort -cnu; uniq times | wc -l'), '9\n');
+});
+
 soakTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in time', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
@@ -286,35 +310,35 @@ soakTest(NEEDS, '--wait reports a hook that succeeds, fails or does not end in t
 	const {sh, json} = await start(t, daemon, folder.flags);
 	const apply = (action: string): string => `echo ${action} >src/action; hfs apply src p --yes`;
 	t.regex(await sh(`${apply('true')} --wait`), /reload: ok$/m);
-	t.like(await json(`${apply('false')} --rollback-on-failure`, 1), {
+	t.like(await json(apply('false'), 1), {
 		hooks: [{result: 'failed'}],
 		rollback: {hooks: [{result: 'ok'}]},
 	});
 	t.is(await sh('cat mnt/p/action'), 'true\n');
-	await sh(`${apply('false')} --wait`, 1);
+	await sh(`${apply('false')} --no-rollback`, 1);
 	t.regex(await sh('hfs apply src p --wait', 1), /^Nothing to change.*\n.*reload: failed/);
 	await sh(`${apply('true')} --wait`);
 	t.regex(await sh('hfs apply src p --wait'), /^Nothing to change.*\n.*reload: ok$/m);
 	// The hook interrupts the wait.
 	const interrupt = `'kill -TERM $(cat ${daemon.directory}/apply.pid)'`;
 	t.regex(
-		await sh(
-			`echo ${interrupt} >src/action; echo $$ >apply.pid; exec hfs apply src p --yes --rollback-on-failure`,
-			1,
-		),
+		await sh(`echo ${interrupt} >src/action; echo $$ >apply.pid; exec hfs apply src p --yes`, 1),
 		/interrupted by SIGTERM; the change was rolled back$/m,
 	);
 	t.is(await sh('cat mnt/p/action'), 'true\n');
 	// The history cannot restore a file of this size, and the reader of the output ends early.
 	await sh('mkdir -m 700 mnt/p/d; head -c 20M /dev/zero >mnt/p/d/large; ln -s d mnt/p/link; touch src/d');
 	const before = await sh(LIST_TREE);
-	await sh(`${apply('false')} --delete --rollback-on-failure | sed /Committed/q; rm src/d`);
+	await sh(`${apply('false')} --delete | sed /Committed/q; rm src/d`);
 	t.is(await sh(LIST_TREE), before);
 	t.regex(await sh('hfs log -n 1'), /rollback of/);
 	await sh(
 		`echo 1 >src/new; ${apply('true')} --dry-run; echo apply | script -qec 'tar -cC src . | hfs apply - p --wait' /dev/null; test -e mnt/p/new`,
 	);
-	t.regex(await sh(`${apply('sleep 600')} --wait --timeout 1s`, 1), /no result in time\n.*stays in place/);
+	t.regex(
+		await sh(`${apply('sleep 600')} --no-rollback --timeout 1s`, 1),
+		/no result in time\n.*stays in place/,
+	);
 	t.is(await sh('cat mnt/p/action'), 'sleep 600\n');
 });
 

@@ -67,6 +67,7 @@ const CHECKS = {
 	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
 	age: {missing: 'age', check: () => hasProgram('age')},
+	busybox: {missing: 'busybox', check: () => hasProgram('busybox')},
 	haproxy: {missing: 'haproxy', check: () => hasProgram('haproxy')},
 	nginx: {missing: 'nginx', check: () => hasProgram('nginx')},
 	dns: {

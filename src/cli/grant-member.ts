@@ -68,7 +68,7 @@ const serve = async (
 	if (request === undefined) return;
 	process.env['TZ'] = request.timeZone;
 	channel.send({kind: 'start'});
-	const holder = createHolder(setup, request, channel);
+	const holder = createHolder(setup, {...request, args: request.typedArgs ?? request.args}, channel);
 	runProgram(commands, {holder, terminal: createTerminal(holder, channel), onEnd: end});
 };
 

@@ -262,7 +262,8 @@ export const registerApply: RegisterCommand = (program, context) => {
 			`
 All nodes see all changes or none. Nothing is changed if a validator rejects the
 result, or PATH changes after the comparison; the exit code is then 6. It is 1
-unless the hooks succeed on all nodes, even if there is nothing to change.
+unless the hooks succeed on all nodes, even if there is nothing to change. A
+failed hook, a timeout, SIGINT or SIGTERM rolls the change back.
 
 Existing files keep their owner, mode and extended attributes, except that the
 executable bit follows SOURCE. New files belong to root, and have their mode in
@@ -273,9 +274,10 @@ symbolic links are not followed.
 A file .hekafs-access in SOURCE declares owners and modes, and overrides all of
 the above. Its lines are PATTERN MODE [USER [GROUP]], such as: *.key 0600
 
-Examples: review and deploy a checkout; deploy a commit unattended
-  hfs_config apply ./proxy /etc/hekafs/proxy --delete
-  git archive HEAD:proxy | hfs_config apply - proxy --yes --rollback-on-failure`,
+Examples: preview a checkout; deploy it unattended; create a single file
+  hfs_config apply ./proxy /etc/hekafs/proxy --delete --dry-run
+  hfs_config apply ./proxy /etc/hekafs/proxy --delete --yes
+  hfs_config apply --file ./motd /etc/hekafs/motd`,
 		)
 		.action(
 			context.wrapAction(async (source: string, path: string, flags: ApplyFlags) =>
@@ -296,6 +298,7 @@ export const registerUndo: RegisterCommand = (program, context) => {
 Paths that conflict with later changes are named and skipped. The exit code is
 then 3, or 6 if nothing else can be reverted. --force discards those changes,
 including new files in a directory that is removed, unless apply excluded them.
+Like any change, an undo is rolled back unless the hooks succeed.
 
 Example: revert a deployment
   hfs_config undo 5b1c07e2d94a`,

@@ -10,6 +10,7 @@ import {type Proposal} from '../../deploy/plan/proposal.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
+import {type TransactionOutcome} from '../../store/transaction/transactions.ts';
 import {EXIT, type ExitCode, HekafsError, describeCauses} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
@@ -32,6 +33,9 @@ export interface DeployFlags {
 	readonly wait?: boolean;
 	/** In ms. */
 	readonly timeout?: number;
+	/** False with `--no-rollback`. */
+	readonly rollback?: boolean;
+	/** The default, with the output of `--wait`. */
 	readonly rollbackOnFailure?: boolean;
 }
 
@@ -62,23 +66,26 @@ export const parseTimeout = (text: string): number => {
 	return ms;
 };
 
-/** Adds the options of `DeployFlags`, except for the rollback. */
-export const addCommitOptions = (command: Command): Command =>
+/** Adds the options of `DeployFlags`. */
+export const addDeployOptions = (command: Command): Command =>
 	command
 		.option('-m, --message <text>', 'describe the change in the log')
 		.option('--wait', 'also list the nodes on which no hook runs')
-		.option('--no-wait', 'do not wait for the hooks, and succeed even if one fails')
-		.option('--timeout <duration>', 'how long to wait for the hooks (default: 90s)', parseTimeout);
-
-/** Adds the options of `DeployFlags`. */
-export const addDeployOptions = (command: Command): Command =>
-	addCommitOptions(command)
-		.option('--rollback-on-failure', 'undo the change if a hook fails, or the wait is interrupted')
+		.option('--no-wait', 'do not wait for the hooks, and so neither fail nor roll back')
+		.option('--timeout <duration>', 'how long to wait for the hooks (default: 90s)', parseTimeout)
+		.option('--no-rollback', 'keep the change if a hook fails, or the wait times out or is interrupted')
+		.option('--rollback-on-failure', 'roll back in those cases, which is the default; implies --wait')
 		.hook('preAction', () => {
-			const {wait, rollbackOnFailure} = command.opts<DeployFlags>();
-			if (wait === false && rollbackOnFailure === true)
-				throw new HekafsError('HEKAFS_USAGE', 'give either --no-wait or --rollback-on-failure');
+			const flags = command.opts<DeployFlags>();
+			if (flags.rollbackOnFailure === true && !mayRollBack(flags))
+				throw new HekafsError(
+					'HEKAFS_USAGE',
+					`give either --no-${flags.wait === false ? 'wait' : 'rollback'} or --rollback-on-failure`,
+				);
 		});
+
+/** Whether a command undoes its change unless the hooks succeed. False for the flags of a command that changes nothing. */
+export const mayRollBack = ({rollback, wait}: DeployFlags): boolean => rollback === true && wait !== false;
 
 /** Prints to standard output, unless that is reserved for `--json`. The text may quote names and the output of hooks. */
 export const printText = ({json, terminal}: CommandContext, text: string): void =>
@@ -154,10 +161,9 @@ export const waitForHooks = async (
 };
 
 /**
- * Returns whether to wait for hooks. Call it before the commit and await it afterwards, so that it takes no time.
- * Never rejects: if hekafsd cannot tell, the wait reports why.
+ * Returns whether to wait for hooks. Never rejects: if hekafsd cannot tell, the wait reports why.
  */
-export const decideWait = async (context: CommandContext, flags: DeployFlags): Promise<boolean> =>
+const decideWait = async (context: CommandContext, flags: DeployFlags): Promise<boolean> =>
 	flags.wait ??
 	flags.rollbackOnFailure ??
 	fetchLines(context, '/v1/has-hooks', {}).then(
@@ -172,7 +178,7 @@ const selectReports =
 		result !== 'none' || (wait ?? rollbackOnFailure ?? false);
 
 /** Waits for the hooks that a transaction has triggered. Returns as `waitForHooks`. */
-export const waitForCommit = async (
+const waitForCommit = async (
 	context: CommandContext,
 	report: StatusReport,
 	{id, path}: {readonly id: string; readonly path: BytePath},
@@ -180,7 +186,7 @@ export const waitForCommit = async (
 ): Promise<HookOutcome> => {
 	// The first report can take many seconds, as when a node has just failed.
 	if (context.terminal.errIsTerminal) context.terminal.err('Waiting for the hooks.\n');
-	const {timeout: timeoutMs = DEFAULT_TIMEOUT_MS, rollbackOnFailure: failsFast = false} = flags;
+	const [timeoutMs, failsFast] = [flags.timeout ?? DEFAULT_TIMEOUT_MS, mayRollBack(flags)];
 	return waitForHooks(context, report, {id, path, timeoutMs, failsFast}, selectReports(flags));
 };
 
@@ -199,42 +205,40 @@ export const checkPresentContent = async (
 /** Names the paths that a reversal skips, on standard error. */
 export const printLeft = (
 	{terminal}: CommandContext,
-	{left = [], lost = [], exposing = []}: Pick<Proposal, 'left' | 'lost' | 'exposing'>,
+	{left = [], lost = [], exposing = [], unreadable = []}: Proposal,
 ): void => {
 	for (const path of lost)
 		terminal.err(`hfs_config: skipping ${displayPath(path)}: it was a FIFO, a socket or a device\n`);
 	for (const path of left) {
-		const cause = exposing.includes(path)
-			? 'more users could read its files; set its former owner and mode by hand'
-			: 'it conflicts with a later change';
+		let cause = 'it conflicts with a later change';
+		if (unreadable.includes(path)) cause = 'its former version could not be read';
+		if (exposing.includes(path))
+			cause = 'more users could read its files; set its former owner and mode by hand';
 		terminal.err(`hfs_config: skipping ${displayPath(path)}: ${cause}\n`);
 	}
 };
 
-/** Commits a proposal, and prints how to undo it. Throws as `commitProposal`. */
-const commitAndPrint = async (
+/** Prints how to undo a commit. */
+const printCommit = (
 	context: CommandContext,
 	report: StatusReport,
 	proposal: Proposal,
-	verb: string,
-	message?: string,
-): ReturnType<typeof commitProposal> => {
+	{note}: TransactionOutcome,
+): void => {
+	if (note === undefined) return;
 	const isUndoable = findUnretained(proposal, report.history).length === 0;
-	const outcome =
-		proposal.changes.length === 0 ? {conflicts: []} : await commitProposal(context, proposal, verb, message);
-	if (outcome.note !== undefined)
-		printText(
-			context,
-			`Committed ${formatCount(outcome.note.changes, 'change')}${isUndoable ? `. To undo this, run: hfs_config undo ${outcome.note.id}` : ', which cannot be undone.'}\n`,
-		);
-	return outcome;
+	printText(
+		context,
+		`Committed ${formatCount(note.changes, 'change')}${isUndoable ? `. To undo this, run: hfs_config undo ${note.id}` : ', which cannot be undone.'}\n`,
+	);
 };
 
 /**
- * Commits a proposal, waits for the hooks, and handles `--rollback-on-failure`.
+ * Commits a proposal, waits for the hooks, and rolls back unless they succeed.
  *
- * With that option, SIGINT and SIGTERM end only a wait for hooks. An interrupted commit would have an unknown outcome,
- * and timeout(1) and CI runners send several signals, so no signal stops a commit or the rollback.
+ * If a rollback is possible, SIGINT and SIGTERM end only a wait for hooks. An interrupted commit would have an unknown
+ * outcome, and timeout(1) and CI runners send several signals, so no signal stops a commit or the rollback.
+ * @param onCommitted Prints the outcome of the commit, before the wait.
  * @throws HekafsError as `commitProposal` and `prepareRollback`.
  */
 export const deploy = async (
@@ -243,14 +247,14 @@ export const deploy = async (
 	proposal: Proposal,
 	verb: string,
 	flags: DeployFlags,
+	onCommitted = (outcome: TransactionOutcome): void => printCommit(context, report, proposal, outcome),
 ): Promise<Deployment> => {
 	const path = proposal.top;
 	if (proposal.changes.length === 0) return checkPresentContent(context, report, path, flags);
-	const {message, rollbackOnFailure = false, timeout: timeoutMs = DEFAULT_TIMEOUT_MS} = flags;
-	using saved = new UnpackDirectory();
-	const planRollback = rollbackOnFailure
-		? await prepareRollback(report.mountpoint, proposal, saved, context.signal)
-		: undefined;
+	const {message, timeout: timeoutMs = DEFAULT_TIMEOUT_MS} = flags;
+	const waits = await decideWait(context, flags);
+	using saved = waits && mayRollBack(flags) ? new UnpackDirectory() : undefined;
+	const planRollback = saved && (await prepareRollback(report.mountpoint, proposal, saved, context.signal));
 	// A closed pipe or a lost SSH connection must not cancel the rollback.
 	using _hangups = ignoreEvent(process, 'SIGHUP');
 	using _output = ignoreEvent(process.stdout, 'error');
@@ -264,9 +268,11 @@ export const deploy = async (
 		signal: AbortSignal.any([context.signal, interruption.signal]),
 	});
 
-	const waits = decideWait(context, flags);
-	const {id} = (await commitAndPrint(context, report, proposal, verb, message)).note!;
-	if (!(await waits)) return {...NO_DEPLOYMENT, id};
+	const committed = await commitProposal(context, proposal, verb, message);
+	onCommitted(committed);
+	if (committed.note === undefined) return NO_DEPLOYMENT;
+	const {id} = committed.note;
+	if (!waits) return {...NO_DEPLOYMENT, id};
 	const own = await waitForCommit(interruptible(), report, {id, path}, flags);
 	// `apply` also stands for the files that it has not changed. A rollback cannot help a hook that has failed on those.
 	const rest: HookOutcome =
@@ -277,10 +283,15 @@ export const deploy = async (
 	if (planRollback === undefined || (!hasFailed(own) && rest.problem === undefined)) return deployment;
 	printText(context, 'Rolling back.\n');
 	try {
-		const undo = await planRollback();
+		const undo = await planRollback(committed.conflicts);
 		// The previous state was in use, so a validator must not prevent the return to it. A mixture never was.
 		if (undo.left!.length > 0) await requireAccepted(createPlanHost(context, report), undo);
-		const {note, conflicts} = await commitAndPrint(context, report, undo, 'undo', `rollback of ${id}`);
+		const reverted: TransactionOutcome =
+			undo.changes.length === 0
+				? {conflicts: []}
+				: await commitProposal(context, undo, 'undo', `rollback of ${id}`);
+		printCommit(context, report, undo, reverted);
+		const {note, conflicts} = reverted;
 		const left = [...undo.left!, ...conflicts];
 		printLeft(context, {...undo, left});
 		interruption = new AbortController();

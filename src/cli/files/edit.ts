@@ -190,6 +190,7 @@ export const registerEdit: RegisterCommand = (program, context) => {
 			`
 After a rejection by a validator or a conflict with another writer, you can edit
 again. Copies that were not saved stay in a private directory, which is printed.
+So do the copies of a change that was rolled back because a hook had failed.
 
 Example: change a proxy's backends together with its routes
   hfs_config edit proxy/backends.cfg proxy/routes.cfg -m 'add the shop'`,

@@ -20,6 +20,7 @@ import {readContent} from '../plugins/validate.ts';
 import {ignoreEvent} from '../terminal.ts';
 import {extractSource, isSourceDirectory, readSourceFile} from './apply-source.ts';
 import {describeLocalUser} from './commit.ts';
+import {type DeployFlags, mayRollBack} from './deploy.ts';
 import {decodeDrafts, encodeDrafts, LocalEditor} from './editor.ts';
 import {currentDirectory} from './history.ts';
 
@@ -57,6 +58,12 @@ async function* readTree(
 	);
 }
 
+/** Returns the command line for a member of 0.6.0, which rolls back only on request, and lacks `--no-rollback`. */
+export const toExplicitArgs = (args: string[], verb: string, flags: DeployFlags): string[] => {
+	if (mayRollBack(flags)) return args.toSpliced(args.indexOf(verb) + 1, 0, '--rollback-on-failure');
+	return flags.rollback === false ? args.filter(arg => arg !== '--no-rollback') : args;
+};
+
 /** One command on a member. */
 class RemoteCommand {
 	readonly #input = new PassThrough();
@@ -79,7 +86,8 @@ class RemoteCommand {
 	async run(): Promise<ExitCode> {
 		const {out, errStream, outColours, errIsTerminal, width} = this.#context.terminal;
 		const request: CommandRequest = {
-			args: process.argv.slice(2),
+			args: toExplicitArgs(process.argv.slice(2), this.#command.name(), this.#command.opts()),
+			typedArgs: process.argv.slice(2),
 			author: describeLocalUser(),
 			cwd: currentDirectory(this.#context) ?? '/',
 			timeZone: getTimeZone(),
@@ -133,8 +141,7 @@ class RemoteCommand {
 	/** The member decides what a signal means. A second one disconnects, unless a rollback is to be reported. */
 	#interrupt(name: string): void {
 		const error = new HekafsError('HEKAFS_INTERNAL', `interrupted by ${name}`);
-		const {rollbackOnFailure = false} = this.#command.opts<{rollbackOnFailure?: boolean}>();
-		if (!this.#hasStarted || (this.#interruption.signal.aborted && !rollbackOnFailure))
+		if (!this.#hasStarted || (this.#interruption.signal.aborted && !mayRollBack(this.#command.opts())))
 			this.#disconnection.abort(error);
 		this.#interruption.abort(error);
 		this.#input.write(`${name}\n`);

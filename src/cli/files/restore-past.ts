@@ -12,17 +12,15 @@ import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {type CommandContext} from '../context.ts';
 import {formatCount} from '../../system/util/format.ts';
-import {commitProposal} from './commit.ts';
 import {
 	printText,
 	checkPresentContent,
 	concludeDeployment,
-	decideWait,
+	deploy,
 	type DeployFlags,
 	type Deployment,
 	NO_DEPLOYMENT,
 	printWarnings,
-	waitForCommit,
 } from './deploy.ts';
 import {formatInexact} from '../../deploy/plan/past-files.ts';
 import {describeUndoRisk, limitLosses} from '../../deploy/plan/past-losses.ts';
@@ -48,7 +46,7 @@ export interface RestoreOutcome {
 }
 
 /**
- * Commits a restore, names the paths that it skips, and waits for the hooks. Throws as `commitProposal`.
+ * Commits a restore, names the paths that it skips, and waits for the hooks. Throws as `deploy`.
  * @param onCommitted Called before the wait, unless all paths were skipped.
  */
 export const commitRestore = async (
@@ -58,22 +56,20 @@ export const commitRestore = async (
 	flags: DeployFlags,
 	onCommitted: (note: TransactionNote, left: readonly BytePath[]) => void,
 ): Promise<RestoreOutcome> => {
-	const waits = decideWait(context, flags);
-	const {note, conflicts: left} = await commitProposal(context, proposal, 'restore', flags.message);
-	for (const path of left)
-		printText(context, `Skipped ${displayPath(path)}: it changed during the restore.\n`);
-	if (note === undefined) return {deployment: NO_DEPLOYMENT, left};
-	onCommitted(note, left);
-	const outcome = (await waits)
-		? await waitForCommit(context, report, {id: note.id, path: proposal.top}, flags)
-		: {};
-	return {deployment: {...NO_DEPLOYMENT, id: note.id, ...outcome}, left};
+	let left: readonly BytePath[] = [];
+	const deployment = await deploy(context, report, proposal, 'restore', flags, ({note, conflicts}) => {
+		left = conflicts;
+		for (const path of left)
+			printText(context, `Skipped ${displayPath(path)}: it changed during the restore.\n`);
+		if (note !== undefined) onCommitted(note, left);
+	});
+	return {deployment, left};
 };
 
 /**
  * Prints the changes and whatever is not exact, asks for confirmation, and applies the changes.
  * @returns EXIT.degraded if the result is not exact, or would not be. Nothing is changed then without `inexact`.
- * @throws HekafsError as `planPastRestore`, `requireNoExposure` and `commitProposal`.
+ * @throws HekafsError as `planPastRestore`, `requireNoExposure` and `deploy`.
  */
 export const restorePast = async (
 	context: CommandContext,

@@ -17,7 +17,7 @@ import {requireWritable} from './commit.ts';
 import {
 	printText,
 	printWarnings,
-	addCommitOptions,
+	addDeployOptions,
 	checkPresentContent,
 	concludeDeployment,
 	type DeployFlags,
@@ -221,7 +221,7 @@ const restoreFromHistory = async (
 
 /** Registers `hfs_config restore`. */
 export const registerRestore: RegisterCommand = (program, context) => {
-	addCommitOptions(program.command('restore'))
+	addDeployOptions(program.command('restore'))
 		.description('Restore a file, a directory or the whole tree from the history or from a backup')
 		.argument(
 			'<path|path@version|file>',
@@ -253,11 +253,14 @@ A file whose current content is not in the history is always left in place.
 PATH@VERSION restores one version of a file. PATH@-1 is the previous one.
 
 An archive is verified completely, and the current tree is saved to another
-archive, before anything changes. Files get their owner, mode, times, extended
+archive, before anything changes. Files get their owner, mode, extended
 attributes and hard links.
 
-A restore is one change, and waits for the hooks like \`apply\`. It skips files
-that change meanwhile.
+A missing file returns with its former mtime. A replaced file gets a newer one,
+so that services notice the change.
+
+A restore is one change, and skips files that change meanwhile. Like \`apply\`, it
+waits for the hooks, and is rolled back unless they succeed.
 
 Examples: undo all recent changes; revert a file; preview and restore a backup
   hfs_config restore /etc/hekafs --at '10 minutes ago'

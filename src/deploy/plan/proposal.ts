@@ -25,6 +25,8 @@ export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 
 	readonly lost?: readonly BytePath[];
 	/** The directories in `left` whose files the reversal would show to more users. */
 	readonly exposing?: readonly BytePath[];
+	/** The paths in `left` of which a rollback has no copy. */
+	readonly unreadable?: readonly BytePath[];
 	/** Whether it reverts a change of the grant that commits it. */
 	readonly isOwnReversal?: boolean;
 	/** What the user should know, although it stops nothing. */

@@ -14,7 +14,7 @@ import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {utimensat} from '../../system/posix/attributes.ts';
 import {getErrorCode, HekafsError} from '../../system/errors.ts';
-import {getSystemCode} from '../../system/posix/errno.ts';
+import {getSystemCode, hasErrorCode} from '../../system/posix/errno.ts';
 import {AT_FDCWD, cstring, AT} from '../../system/posix/libc.ts';
 import {S_IFMT, S_IFDIR} from '../../system/posix/statx.ts';
 import {
@@ -193,22 +193,22 @@ const listChangedSince = async (
 /**
  * Copies the entries that a proposal changes, so that its rollback depends on no gap or limit of the history.
  * @param root The mount point.
- * @returns A function that plans the rollback of the committed proposal, and throws as `scanTree`.
- * @throws HekafsError HEKAFS_REFUSED if an entry cannot be copied.
+ * @returns A function that plans the rollback, given the paths that the commit has skipped. It throws as `scanTree`.
+ * @throws HekafsError HEKAFS_REFUSED if an entry cannot be copied, unless it is unreadable and the proposal skips conflicts.
  */
 export const prepareRollback = async (
 	root: string,
 	proposal: Proposal,
 	{tree: source}: UnpackDirectory,
 	signal: AbortSignal,
-): Promise<() => Promise<Proposal>> => {
+): Promise<(skipped: readonly BytePath[]) => Promise<Proposal>> => {
 	const isSpecial = (path: BytePath): boolean => proposal.current.get(path)?.kind === 'other';
 	const changed = proposal.changes.map(({path}) => path);
 	const [paths, lost] = [new Set(changed.filter(path => !isSpecial(path))), changed.filter(isSpecial)];
 	const select = (scan: TreeScan, digest: string): DigestedTree =>
 		new Map([...scan].flatMap(([path, entry]) => (paths.has(path) ? [[path, {...entry, digest}]] : [])));
-	const proposed = select(proposal.current, 'before');
-	for (const [path, entry] of proposed)
+	const unreadable: BytePath[] = [];
+	for (const [path, entry] of select(proposal.current, ''))
 		try {
 			using file = new ResolvedPath(root, pathToBytes(path));
 			mkdirSync(fullPath(source, getParentPath(path)), {recursive: true});
@@ -226,12 +226,19 @@ export const prepareRollback = async (
 			);
 		} catch (cause) {
 			signal.throwIfAborted();
+			// A damaged file, or one that is being replaced, must not prevent a restore.
+			if (proposal.conflicts === 'skip' && hasErrorCode(cause, 'EIO', 'ESTALE', 'ENOENT')) {
+				unreadable.push(path);
+				continue;
+			}
 			throw new HekafsError('HEKAFS_REFUSED', `cannot copy ${displayPath(path)} for a rollback`, {
 				cause,
-				remedy: 'Nothing was changed. Check that TMPDIR (default /var/tmp) has space, and try again.',
+				remedy: 'Nothing was changed. Check that TMPDIR (default /var/tmp) has space, or add --no-rollback.',
 			});
 		}
-	return async () => {
+	return async skipped => {
+		for (const path of skipped) paths.delete(path);
+		const proposed = select(proposal.current, 'before');
 		const scanned = new Set([...paths].flatMap(path => [path, ...listAncestors(path)]));
 		const isNew = (directory: BytePath): boolean =>
 			paths.has(directory) && proposed.get(directory)?.kind !== 'directory';
@@ -247,7 +254,8 @@ export const prepareRollback = async (
 		const {changes, left, exposing} = omitConflicts(
 			planRestore(proposed, select(current, 'after'), true).changes,
 			{current, past: proposal.current},
-			path => !known.some(tree => isSameIn(path, [tree, {root, entries: current}])),
+			path =>
+				unreadable.includes(path) || !known.some(tree => isSameIn(path, [tree, {root, entries: current}])),
 			await compileIsForeign(proposal, current),
 		);
 		return {
@@ -257,6 +265,7 @@ export const prepareRollback = async (
 			left,
 			lost,
 			exposing,
+			unreadable,
 			source,
 			proposed: omitPaths(proposed, left),
 			current,

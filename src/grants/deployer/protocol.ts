@@ -20,8 +20,10 @@ const ttyFlag = z.boolean().default(false);
 
 /** Starts a command. None of these values is trusted. */
 export const commandSchema = z.object({
-	/** The command line, without the program. */
+	/** The command line, without the program, as a member of 0.6.0 needs it. */
 	args: z.array(text).max(10_000),
+	/** The command line as typed, which takes precedence. A holder of 0.6.0 does not send it. */
+	typedArgs: z.array(text).max(10_000).optional(),
 	/** `user@host`. */
 	author: text.max(300),
 	/** Only compared with the mount point, to resolve relative paths in the tree. */

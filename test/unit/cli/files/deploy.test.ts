@@ -197,9 +197,10 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const)
 	test(`${signal} during the wait causes a rollback`, async t => {
 		const {sh, hfs, stub, list} = await start(t);
 		sh(RELEASE);
+		stub.hasHooks = true;
 		stub.getResult = id => (id === '1' ? void stub.child!.kill(signal) : 'ok');
 		t.regex(
-			await hfs(`${APPLY} --rollback-on-failure`, 1),
+			await hfs(APPLY, 1),
 			new RegExp(`h: ok\n.*interrupted by ${signal}; the change was rolled back\n`),
 		);
 		t.is(list(), BEFORE);
@@ -455,23 +456,58 @@ for (const [command, env] of [
 	['undo 1 --yes', {}],
 	[RESTORE, {}],
 ] as const)
-	test(`${command.split(' ')[0]!} waits for the hooks by default, and fails for an unknown result`, async t => {
-		const {sh, hfs, stub} = await start(t);
+	test(`${command.split(' ')[0]!} waits for the hooks by default, and rolls back after an unknown result`, async t => {
+		const {sh, hfs, stub, list} = await start(t);
 		sh(RELEASE);
 		await hfs(APPLY, 0);
 		sh('echo newer >src/a');
+		const before = list();
 		stub.hasHooks = true;
-		stub.getResult = id => (id === '2' ? 'unknown' : 'failed');
-		t.regex(await hfs(command, 1, env), /alpha: h: unknown\n.*stays in place/);
+		stub.getResult = id => (id === '3' ? 'ok' : 'unknown');
+		t.regex(await hfs(command, 1, env), /alpha: h: unknown\nRolling back[^]*the change was rolled back\n/);
+		t.is(list(), before);
+		t.regex(await hfs(`${command} --no-rollback`, 1, env), /alpha: h: unknown\n.*stays in place/);
+		t.not(list(), before);
 		t.notRegex(await hfs(`${command} --no-wait`, 0, env), /alpha/);
 	});
+
+test('a timeout causes a rollback, but a change without a wait stays', async t => {
+	const {sh, hfs, stub, list} = await start(t);
+	sh(RELEASE);
+	stub.hasHooks = true;
+	stub.getResult = id => (id === '2' ? 'ok' : 'timeout');
+	t.regex(await hfs(APPLY, 1), /no result in time\nRolling back/);
+	t.is(list(), BEFORE);
+	await hfs(`${APPLY} --no-wait`, 0);
+	t.not(list(), BEFORE);
+});
+
+test('the restore of an archive is rolled back', async t => {
+	const {sh, hfs, stub, list} = await start(t);
+	sh(
+		'mkdir -p old/p; echo restored >old/p/added; touch -r mnt/p old/p; chmod --reference=mnt old; tar -C old -cf old.tar .',
+	);
+	stub.hasHooks = true;
+	stub.getResult = id => (id === '1' ? 'failed' : 'ok');
+	t.regex(await hfs('restore old.tar --yes', 1), /the change was rolled back\n/);
+	t.is(list(), BEFORE);
+});
+
+test('apply names --file for a source that is no archive', async t => {
+	const {sh, hfs} = await start(t);
+	sh('gzip <src/a >a.gz; : >empty');
+	t.regex(await hfs('apply src/a p/new --yes', 10), /src\/a is not a tar archive, and PATH .*\n.*add --file/);
+	t.regex(await hfs('apply empty p/new --yes', 10), /empty is empty, and PATH .*\n.*add --file/);
+	t.regex(await hfs('apply a.gz p/new --yes', 10), /add --file/);
+});
 
 test('apply asks for no result in a cluster without hooks', async t => {
 	const {sh, hfs, stub} = await start(t);
 	sh(RELEASE);
 	stub.getResult = () => t.fail();
 	await hfs(APPLY, 0);
-	await hfs(`${APPLY} --no-wait --rollback-on-failure`, 2);
+	for (const option of ['--no-wait', '--no-rollback'])
+		await hfs(`${APPLY} ${option} --rollback-on-failure`, 2);
 });
 
 test('restore widens a mode only with --widen, and logs a message', async t => {

@@ -47,6 +47,8 @@ class ActionModule(ActionBase):
         options += [f'--exclude={pattern}' for pattern in args['exclude'] or []]
         if args['wait'] is False and not args['rollback_on_failure']:
             options.append('--no-wait')
+        elif args['rollback_on_failure'] is False:
+            options.append('--no-rollback')
         if args['max_delete'] is not None:
             options.append(f'--max-delete={args["max_delete"]}')
 

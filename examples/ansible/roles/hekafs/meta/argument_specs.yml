@@ -56,7 +56,7 @@ argument_specs:
         description: How long to wait for the hooks, such as 5m. The default is 90s.
       hekafs_deploy_rollback_on_failure:
         type: bool
-        description: Wait for the hooks, and undo the change if one fails.
+        description: Undo the change if a hook fails or times out. The default is true, unless hekafs_deploy_wait is false.
       hekafs_deploy_message:
         type: str
         description: The description of the change in hfs_config log.
