@@ -167,8 +167,10 @@ test('a follower neither stops nor sees a rollout of files outside its grant', a
 	await clock.advance(2 * RUN_MS);
 	const b = Object.assign(addSite('b', 'b/conf'), {fails: true});
 	Object.assign(addFollower('all', [''], ['**']), {changes: ['other/conf']});
-	await clock.advance(4 * RUN_MS);
-	t.deepEqual(log.ended.toSorted(), ['a', 'all', 'b']);
+	// The summary of these is the root, which also contains the common files.
+	addFollower('many', [''], ['**']).changes = Array.from({length: 1000}, (_, i) => `other${i}`);
+	await clock.advance(6 * RUN_MS);
+	t.deepEqual(log.ended.toSorted(), ['a', 'all', 'b', 'many']);
 	t.deepEqual(b.turn.stoppedBy, ['b']);
 	const c = addSite('c', 'site/conf');
 	await clock.advance(4 * RUN_MS);
