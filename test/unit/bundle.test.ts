@@ -14,6 +14,7 @@ import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {execa} from 'execa';
 import {VERSION} from '../../src/system/version.ts';
+import {testWithProgram} from '../support/with-program.ts';
 
 // This file runs as dist/test/unit/bundle.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));
@@ -35,6 +36,25 @@ test('bundles the entry point of every thread and subprocess', t => {
 		[],
 	);
 });
+
+testWithProgram(
+	'ld-musl-config',
+	"hfs_config and its subprocesses bind only functions that Debian's musl has",
+	async t => {
+		const bin = join(root, 'dist/bin');
+		const programs = readdirSync(bin).filter(name =>
+			/^(hfs-|launcher-|supervisor-|runner-).*\.js$/.test(name),
+		);
+		// esbuild breaks long lines, also within a string.
+		const text = programs.map(name => readFileSync(join(bin, name), 'utf8').replaceAll('\\\n', '')).join('');
+		const bound = new Set(
+			text.matchAll(/(?:bind\w*|\.func)\(\s*["'`][\w ]+[ *](\w+)\(/g).map(match => match[1]!),
+		);
+		t.true(bound.has('flock') && bound.has('syscall'));
+		const {stdout} = await execa('sh', ['-c', 'nm -D --defined-only -j /lib/ld-musl-*.so.1']);
+		t.deepEqual([...bound.difference(new Set(stdout.split('\n')))], []);
+	},
+);
 
 test("a worker of the overlay stays idle if another build's hekafsd has started it", async t => {
 	const script = `const {Worker, setEnvironmentData} = require('node:worker_threads');

@@ -103,7 +103,10 @@ export const bindPooled = <A extends readonly unknown[], R extends number = numb
 export const checked64 = (result: Int64): bigint =>
 	result === -1 ? BigInt(checked(result)) : BigInt(result);
 
-/** Numbers of system calls, by architecture: those without a suitable libc wrapper, and those to recognize in /proc. */
+/**
+ * Numbers of system calls, by architecture: those without a suitable wrapper in glibc 2.28 or musl 1.2.3, and those to
+ * recognize in /proc.
+ */
 const SYSCALLS = {
 	x64: {
 		getdents64: 217,
@@ -114,6 +117,7 @@ const SYSCALLS = {
 		rename: 82,
 		renameat: 264,
 		renameat2: 316,
+		statx: 332,
 	},
 	arm64: {
 		getdents64: 61,
@@ -123,6 +127,7 @@ const SYSCALLS = {
 		pidfdGetfd: 438,
 		renameat: 38,
 		renameat2: 276,
+		statx: 291,
 	},
 } as const;
 
@@ -137,15 +142,26 @@ export const syscallNumber = (name: keyof (typeof SYSCALLS)['x64']): number | un
  * @param parameters In C. Each must have 64 bits.
  */
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- as for `bind`
-export const bindSyscall = <A extends readonly unknown[]>(
+export const bindSyscall = <A extends readonly unknown[], R extends number = number>(
 	name: Parameters<typeof syscallNumber>[0],
 	parameters: string,
-): ((...args: A) => number) => {
+): ((...args: A) => R) => {
 	const call = bind<(number: number, ...args: unknown[]) => Int64>(
 		`int64_t syscall(int64_t number, ${parameters})`,
 	);
 	const number = syscallNumber(name) ?? -1;
-	return (...args) => checked(call(number, ...args));
+	return (...args) => checked(call(number, ...args)) as R;
+};
+
+/** Like `bindSyscall`, in libuv's thread pool; see `bindPooled`. */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- as for `bindPooled`
+export const bindPooledSyscall = <A extends readonly unknown[], R extends number = number>(
+	name: Parameters<typeof syscallNumber>[0],
+	parameters: string,
+): ((...args: A) => Promise<R>) => {
+	const call = bindPooled<[number, ...A], R>(`int64_t syscall(int64_t number, ${parameters})`);
+	const number = syscallNumber(name) ?? -1;
+	return async (...args) => call(number, ...args);
 };
 
 /** The `dirfd` for the current directory. HekaFS uses it only with absolute paths. */

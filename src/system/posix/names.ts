@@ -23,9 +23,10 @@ const sysLinkat = bind<(fromDir: number, from: CString, toDir: number, to: CStri
 const sysUnlinkat = bind<(dirfd: number, path: CString, flags: number) => number>(
 	'int unlinkat(int dirfd, const void *path, int flags)',
 );
-const sysRenameat2 = bind<
-	(fromDir: number, from: CString, toDir: number, to: CString, flags: number) => number
->('int renameat2(int fromDir, const void *from, int toDir, const void *to, unsigned int flags)');
+const sysRenameat2 = bindSyscall<[number, CString, number, CString, number], 0 | Errno>(
+	'renameat2',
+	'int64_t fromDir, const void *from, int64_t toDir, const void *to, uint64_t flags',
+);
 
 /** Flags of renameat2(2). */
 export const RENAME = {NOREPLACE: 1, EXCHANGE: 2} as const;
@@ -66,7 +67,7 @@ export const unlinkat = (dirfd: number, path: CString, flags = 0): 0 | Errno =>
 
 /** Renames an entry; `flags` are `RENAME` bits. See renameat2(2). */
 export const renameat2 = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): 0 | Errno =>
-	checkedStatus(sysRenameat2(fromDir, from, toDir, to, flags));
+	sysRenameat2(fromDir, from, toDir, to, flags);
 
 const sysGetdents64 = bindSyscall<[fd: number, into: Buffer, size: number]>(
 	'getdents64',

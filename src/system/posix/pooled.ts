@@ -4,7 +4,7 @@
  */
 import {encodeTimes, type TimeChange} from './attributes.ts';
 import {Errno, isErrno} from './errno.ts';
-import {bindPooled, type CString, syscallNumber} from './libc.ts';
+import {bindPooled, bindPooledSyscall, type CString} from './libc.ts';
 import {F, F_OFD_SETLK, encodeFileLock} from './locks.ts';
 import {STATX_BASIC_STATS} from './statx.ts';
 import {XATTR_SIZE_MAX} from './xattr.ts';
@@ -49,10 +49,10 @@ export const fsetxattr = bindPooled<
 	[fd: number, name: CString, value: Uint8Array, size: number, flags: number],
 	0 | Errno
 >('int fsetxattr(int fd, const void *name, const void *value, size_t size, int flags)');
-export const renameat2 = bindPooled<
+export const renameat2 = bindPooledSyscall<
 	[fromDir: number, from: CString, toDir: number, to: CString, flags: number],
 	0 | Errno
->('int renameat2(int fromDir, const void *from, int toDir, const void *to, unsigned int flags)');
+>('renameat2', 'int64_t fromDir, const void *from, int64_t toDir, const void *to, uint64_t flags');
 export const lremovexattr = bindPooled<[path: CString, name: CString], 0 | Errno>(
 	'int lremovexattr(const void *path, const void *name)',
 );
@@ -60,14 +60,16 @@ export const llistxattr = bindPooled<[path: CString, into: Buffer, size: number]
 	'int64_t llistxattr(const void *path, void *into, size_t size)',
 );
 
-const sysStatx = bindPooled<[number, CString, number, number, Buffer], 0 | Errno>(
-	'int statx(int dirfd, const void *path, int flags, unsigned int mask, void *into)',
+const sysStatx = bindPooledSyscall<[number, CString, number, number, Buffer], 0 | Errno>(
+	'statx',
+	'int64_t dirfd, const void *path, int64_t flags, uint64_t mask, void *into',
 );
 const sysUtimensat = bindPooled<[number, CString, Buffer, number], 0 | Errno>(
 	'int utimensat(int dirfd, const void *path, const void *times, int flags)',
 );
-const sysGetdents64 = bindPooled<[number, number, Buffer, number]>(
-	'int64_t syscall(int64_t number, int64_t fd, void *into, int64_t size)',
+const sysGetdents64 = bindPooledSyscall<[number, Buffer, number]>(
+	'getdents64',
+	'int64_t fd, void *into, int64_t size',
 );
 const sysFcntl = bindPooled<[number, number, Buffer], 0 | Errno>(
 	'int fcntl(int fd, int command, void *lock)',
@@ -78,10 +80,8 @@ export const statx = async (dirfd: number, path: CString, flags: number, into: B
 	sysStatx(dirfd, path, flags, STATX_BASIC_STATS, into);
 
 /** Reads raw directory records. Resolves with the number of bytes, 0 at the end, or a negative errno. */
-export const getdents64 = async (fd: number, into: Buffer): Promise<number> => {
-	const number = syscallNumber('getdents64');
-	return number === undefined ? Errno.ENOSYS : sysGetdents64(number, fd, into, into.length);
-};
+export const getdents64 = async (fd: number, into: Buffer): Promise<number> =>
+	sysGetdents64(fd, into, into.length);
 
 /** Most values and lists of extended attributes are shorter. */
 const XATTR_USUAL_BYTES = 512;

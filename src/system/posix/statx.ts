@@ -3,7 +3,7 @@
  * (linux/stat.h).
  */
 import type {Errno} from './errno.ts';
-import {bind, checkedStatus, type CString} from './libc.ts';
+import {bindSyscall, type CString} from './libc.ts';
 
 export const STATX_SIZE = 256;
 
@@ -43,8 +43,9 @@ export const S_IFIFO = 0o010000;
 /** STATX_BASIC_STATS: everything that stat(2) gives. */
 export const STATX_BASIC_STATS = 0x7ff;
 
-const sysStatx = bind<(fd: number, path: CString, flags: number, mask: number, into: Buffer) => number>(
-	'int statx(int dirfd, const void *path, int flags, unsigned int mask, void *into)',
+const sysStatx = bindSyscall<[number, CString, number, number, Buffer], 0 | Errno>(
+	'statx',
+	'int64_t dirfd, const void *path, int64_t flags, uint64_t mask, void *into',
 );
 
 /**
@@ -58,7 +59,7 @@ export const statx = (
 	flags: number,
 	into: Buffer,
 	mask: number = STATX_BASIC_STATS,
-): 0 | Errno => checkedStatus(sysStatx(dirfd, path, flags, mask, into));
+): 0 | Errno => sysStatx(dirfd, path, flags, mask, into);
 
 /** Selected fields of `struct statx`, named as in `FileState` of src/store/journal/format.ts. */
 export interface StatxSummary {
