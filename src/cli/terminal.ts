@@ -2,13 +2,13 @@
  * Terminal I/O for commands: results on standard output, progress and errors on standard error, colour and bars only
  * on a terminal.
  */
-import {once} from 'node:events';
+import {addAbortListener, once} from 'node:events';
 import {fstatSync, openSync} from 'node:fs';
 import {createInterface} from 'node:readline/promises';
 import {ReadStream} from 'node:tty';
 import {SingleBar} from 'cli-progress';
 import {escapeControls} from '../system/util/terminal-text.ts';
-import {realClock} from '../system/util/wait.ts';
+import {realClock, withTimeout} from '../system/util/wait.ts';
 import {ActivityLine} from './activity-line.ts';
 
 /** A command's output streams and prompt. */
@@ -26,16 +26,24 @@ export interface Terminal {
 	readonly errStream: NodeJS.WritableStream;
 	/**
 	 * Prompts on standard error and reads a line.
+	 * @param isComplete Until it accepts the text, further lines are read, up to an empty one.
 	 * @returns Undefined without a terminal; null after Ctrl-C, Ctrl-D or the end of the input.
 	 */
-	readonly ask: (question: string, signal: AbortSignal) => Promise<string | null | undefined>;
+	readonly ask: (
+		question: string,
+		signal: AbortSignal,
+		isComplete?: (text: string) => boolean,
+	) => Promise<string | null | undefined>;
 	/** Width of standard output in columns; 100 if it is not a terminal. */
 	readonly width: number;
 	/** Only if standard error is a terminal, and standard output is no pipe. */
 	readonly status?: ActivityLine | undefined;
 }
 
-const ask: Terminal['ask'] = async (question, signal) => {
+/** The lines of pasted text follow each other within this time, and need no prompt. */
+const PASTE_MS = 200;
+
+const ask: Terminal['ask'] = async (question, signal, isComplete = () => true) => {
 	if (!process.stderr.isTTY || !(process.stdin.isTTY || process.stdin.readableEnded)) return undefined;
 	// A command that has read an archive from standard input asks on the terminal of standard error.
 	const input = process.stdin.isTTY ? process.stdin : new ReadStream(openSync('/dev/stderr', 'r'));
@@ -43,7 +51,21 @@ const ask: Terminal['ask'] = async (question, signal) => {
 	try {
 		// Node rejects `question` after Ctrl-D, but never settles it if the input ends in another way.
 		const ended = once(lines, 'close').then(() => null);
-		return await Promise.race([ended, lines.question(escapeControls(question, '\n\t'), {signal})]);
+		// Pasted lines arrive together with the first, so they are collected from now on.
+		const further = lines[Symbol.asyncIterator]();
+		let text = await Promise.race([ended, lines.question(escapeControls(question, '\n\t'), {signal})]);
+		if (text === null || text === '') return text;
+		using _listener = addAbortListener(signal, () => lines.close());
+		lines.setPrompt('The rest, or Enter: ');
+		while (!isComplete(text)) {
+			const next = further.next();
+			await withTimeout(next, PASTE_MS, () => lines.prompt(true));
+			const line = (await next).value ?? '';
+			if (line === '') break;
+			text += `\n${line}`;
+		}
+		signal.throwIfAborted();
+		return text;
 	} catch (error) {
 		if (signal.aborted) throw error;
 		return null;

@@ -2,6 +2,7 @@
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readSync} from 'node:fs';
 import {HekafsError} from '../system/errors.ts';
+import {unwrapSecret} from '../system/util/pasted-secret.ts';
 import {type MemberContact} from './protocol.ts';
 
 export interface GrantToken {
@@ -37,10 +38,9 @@ const seal = (kind: Kind, json: Buffer): string => {
 	return KINDS[kind].prefix + Buffer.concat([checksum, json]).toString('base64url');
 };
 
-/** Ignores white space, a byte order mark and enclosing quotes, which editors, mail and environment files add. */
 const unseal = (kind: Kind, given: string, origin: string): unknown => {
 	const {prefix, source} = KINDS[kind];
-	const text = given.replaceAll(/\s/g, '').replace(/^(["'])(.*)\1$/, '$2');
+	const text = unwrapSecret(given);
 	const json = Buffer.from(text.slice(prefix.length), 'base64url').subarray(CHECKSUM_BYTES);
 	if (json.length > 0 && text === seal(kind, json)) return JSON.parse(json.toString());
 	const other = kind === 'token' ? 'credential' : 'token';

@@ -158,7 +158,7 @@ const registerRedeem: RegisterCommand = (group, context) => {
 		)
 		.action(
 			context.wrapAction(async ({out, server = []}: {out?: string; server?: readonly string[]}) => {
-				const token = parseGrantToken(await readToken(context));
+				const token = parseGrantToken(await readToken(context, parseGrantToken));
 				// Loaded late, so that the other commands start without HTTP/2.
 				const {redeemToken} = await import('../../grants/redeem.ts');
 				const fd = out === undefined ? undefined : createCredentialFile(out);

@@ -5,6 +5,7 @@ import {MAX_TOKEN_TTL_MS, type MemberRow} from '../../cluster/api/control.ts';
 import {parseCount} from '../../daemon/settings/config-values.ts';
 import {parseToken} from '../../membership/join-token.ts';
 import {formatCount} from '../../system/util/format.ts';
+import {unwrapSecret} from '../../system/util/pasted-secret.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {
 	type RegisterCommand,
@@ -59,9 +60,24 @@ export const registerToken: RegisterCommand = (program, context) => {
 		);
 };
 
-/** Prompts on a terminal, and reads all of standard input otherwise. */
-export const readToken = async ({terminal, signal}: CommandContext): Promise<string> => {
-	const typed = await terminal.ask('Token: ', signal);
+/**
+ * Prompts on a terminal, and reads all of standard input otherwise.
+ * @param parse Throws HekafsError for an incomplete token. The prompt then continues, since a pasted token may be wrapped.
+ */
+export const readToken = async (
+	{terminal, signal}: CommandContext,
+	parse: (token: string) => unknown,
+): Promise<string> => {
+	const isComplete = (text: string): boolean => {
+		try {
+			parse(unwrapSecret(text));
+			return true;
+		} catch (error) {
+			if (error instanceof HekafsError) return false;
+			throw error;
+		}
+	};
+	const typed = await terminal.ask('Token: ', signal, isComplete);
 	return typed === undefined ? readText(process.stdin) : (typed ?? '');
 };
 
@@ -83,9 +99,9 @@ export const registerJoin: RegisterCommand = (program, context) => {
 			context.wrapAction(async (argument: string | undefined, {abandon}: {abandon?: true}) => {
 				// Every user can read the command line of a running process.
 				process.title = 'hfs_config join';
-				const token = (
-					argument === undefined || argument === '-' ? await readToken(context) : argument
-				).trim();
+				const token = unwrapSecret(
+					argument === undefined || argument === '-' ? await readToken(context, parseToken) : argument,
+				);
 				parseToken(token);
 				await runOperation(context, '/v1/join', {token, abandon});
 				return EXIT.ok;

@@ -9,6 +9,8 @@ import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import pLimit from 'p-limit';
 import {EXIT, HekafsError} from '../../../src/system/errors.ts';
+import {issueToken} from '../../../src/membership/join-token.ts';
+import {quoteWord} from '../../../src/system/util/quote-word.ts';
 import {listLeafCommands} from '../../../src/cli/manual/model.ts';
 import {buildCliModel} from '../../../src/cli/manual/pages.ts';
 import {
@@ -19,6 +21,9 @@ import {
 	type Call,
 	type HttpNode,
 } from '../../support/http-node.ts';
+import {newKey} from '../../support/keys.ts';
+import {FS} from '../../support/sets.ts';
+import {testWithProgram} from '../../support/with-program.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
 
@@ -291,6 +296,34 @@ test('join rejects a mistyped token before it contacts hekafsd', async t => {
 	t.is(code, EXIT.usage);
 	t.regex(err, /mistyped[^]*hfs_config token/);
 	t.deepEqual(node.calls, []);
+});
+
+/** A join token, and the same in quotes and on three lines. */
+const createWrappedToken = async () => {
+	const claims = {filesystemId: FS, issuer: NODE_B, expiresAt: 2e9, validMinutes: 1, removals: 0};
+	const token = issueToken(claims, await newKey());
+	return {token, wrapped: `"${token.replaceAll(/.{60}/g, '$&\n ')}"`};
+};
+
+test('join accepts a token that is wrapped and quoted', async t => {
+	await using node = await startNode();
+	const {token, wrapped} = await createWrappedToken();
+	t.like(await run(...runFlag(node), 'join', `\uFEFF${wrapped}\r\n`), {code: EXIT.ok});
+	t.like(node.calls, [{name: 'join', request: {token}}]);
+});
+
+testWithProgram('script', 'the prompt for a token reads all its lines, or up to an empty one', async t => {
+	await using node = await startNode();
+	const {token, wrapped} = await createWrappedToken();
+	const paste = async (text: string): Promise<unknown> => {
+		const command = [process.execPath, PROGRAM, ...runFlag(node), 'join'].map(quoteWord).join(' ');
+		const child = spawn('script', ['-qec', command, '/dev/null'], {timeout: 60_000});
+		child.stdout.on('data', (data: Buffer) => data.includes('Token: ') && child.stdin.write(text));
+		return (await once(child, 'exit'))[0];
+	};
+	t.is(await paste(`${wrapped}\n`), EXIT.ok);
+	t.is(await paste(`${token.slice(0, -1)}\n\n`), EXIT.usage);
+	t.like(node.calls, [{name: 'join', request: {token}}]);
 });
 
 test('members lists role, state and fingerprint; remove takes a name', async t => {
