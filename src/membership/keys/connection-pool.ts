@@ -3,6 +3,7 @@ import {lookup} from 'node:dns/promises';
 import {type Socket} from 'node:net';
 import {type TLSSocket} from 'node:tls';
 import {hasErrorCode} from '../../system/posix/errno.ts';
+import {LOOKUP_TIMEOUT_MS} from '../../system/util/resolve-name.ts';
 import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {formatHostPort} from '../address.ts';
 import {type Fingerprint} from '../keyring.ts';
@@ -11,9 +12,6 @@ import {connectTls, type Endpoint, type TlsConnection, wrapTlsSocket} from './tl
 
 /** Less than the server's idle timeout, and more than the 45 s in which an idle node polls each of three servers. */
 const IDLE_TIMEOUT_MS = 60_000;
-
-/** If the resolver needs longer, the name is assumed to be unchanged. */
-const LOOKUP_TIMEOUT_MS = 250;
 
 /**
  * Closes an idle connection as soon as one of the keys is not valid in the keyring, which may be at once.

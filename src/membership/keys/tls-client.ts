@@ -5,6 +5,7 @@ import {
 	type HttpResponse,
 	type HttpRequestOptions,
 } from '../../system/util/http-exchange.ts';
+import {lookupName} from '../../system/util/resolve-name.ts';
 import {type Fingerprint, computeFingerprint} from '../keyring.ts';
 import {type NodeUuid} from '../ids.ts';
 import {type NodeKey} from './node-key.ts';
@@ -115,6 +116,7 @@ export const connectTls = async (
 	const socket = connect({
 		host: endpoint.address,
 		port: endpoint.port,
+		lookup: lookupName,
 		secureContext,
 		rejectUnauthorized: false,
 	});
