@@ -2,6 +2,9 @@
 # namespaces; needs $here (this directory) and $work. A host sees $work/HOST/debs as /mnt.
 # shellcheck shell=bash disable=SC2154
 
+# This machine's proxy is not reachable from the namespaces.
+unset https_proxy HTTPS_PROXY
+
 on() { "$work/enter" "$@"; }
 must() { # must WHAT HOST SHELL_TEXT
 	on "$2" "$3" >"$work/output" 2>&1 || {

@@ -78,6 +78,7 @@ const WAITING = new RegExp(
 		'cluster/api/(control|peer-client|server)',
 		'examples/\\w+',
 		'gluster/brick-inspector',
+		'grants/(dial|receive-window)',
 		'overlay/(guard|spare-root-thread)',
 		'repair/seed/passes',
 		'store/mirror/(follower|random-changes)',

@@ -2,8 +2,9 @@
 import {hostname} from 'node:os';
 import {createSecureContext} from 'node:tls';
 import {HekafsError} from '../system/errors.ts';
-import {type GatewayAddress, type GatewayConnection, type HolderIdentity} from './connection.ts';
+import {type GatewayConnection, type HolderIdentity} from './connection.ts';
 import {type Credential} from './credential.ts';
+import {type GatewayAddress} from './dial.ts';
 import {type GrantBody, type GrantPath} from './endpoints.ts';
 import {findGateway, listCandidates} from './find-gateway.ts';
 import {type Grant} from './grant.ts';

@@ -1,5 +1,5 @@
 /** A holder's connection to one gateway: HTTP/2 in mutual TLS. */
-import {once} from 'node:events';
+import {addAbortListener} from 'node:events';
 import {
 	type ClientHttp2Session,
 	connect as connectHttp2,
@@ -7,10 +7,11 @@ import {
 	type IncomingHttpHeaders,
 } from 'node:http2';
 import {Readable} from 'node:stream';
-import {connect as connectTls, type SecureContext, type TLSSocket} from 'node:tls';
+import {type SecureContext, type TLSSocket} from 'node:tls';
 import {HekafsError} from '../system/errors.ts';
 import {times} from '../system/times.ts';
 import {startConnectTimer, startInterval, unrefClock} from '../system/util/wait.ts';
+import {dial, type GatewayAddress} from './dial.ts';
 import {
 	afterParsing,
 	decodeFailure,
@@ -22,18 +23,12 @@ import {
 	RESULT_OK,
 	RESULT_TRAILER,
 } from './protocol.ts';
+import {ReceiveWindow} from './receive-window.ts';
 
-/** Allows for one lost SYN. */
-const CONNECT_TIMEOUT_MS = 2000;
 const PING_GRACE_MS = 500;
 /** Bounds what a hostile or broken server can make the holder buffer. */
 const MAX_REPLY_BYTES = 256 * 2 ** 20;
 const NEWLINE = 10;
-
-export interface GatewayAddress {
-	readonly host: string;
-	readonly port: number;
-}
 
 /** Who the holder is. */
 export interface HolderIdentity {
@@ -53,27 +48,25 @@ export class GatewayConnection {
 	readonly host: string;
 	readonly #socket: TLSSocket;
 	readonly #session: ClientHttp2Session;
+	readonly #window: ReceiveWindow;
 	readonly #machine: string;
 	#failure: Error | undefined;
 
 	/**
 	 * Completes the handshake, and sends nothing.
 	 * @param signal Closes the connection, also after this call.
-	 * @throws The socket's or OpenSSL's error; the signal's reason.
+	 * @param onResolved See `dial`.
+	 * @throws As `dial`.
 	 */
 	static async open(
 		{host, port}: GatewayAddress,
 		{secureContext, machine}: HolderIdentity,
 		signal: AbortSignal,
+		onResolved = (): void => undefined,
 	): Promise<GatewayConnection> {
-		signal.throwIfAborted();
 		const options = {servername: GATEWAY_NAME, ALPNProtocols: ['h2'], rejectUnauthorized: false};
-		const socket = connectTls({host, port, secureContext, ...options}).setNoDelay();
-		const cancel = startConnectTimer(CONNECT_TIMEOUT_MS, () => socket.destroy(new Error('no response')));
-		socket.once('connect', cancel).once('close', cancel);
-		const abort = (): void => afterParsing(() => socket.destroy(signal.reason as Error));
-		signal.addEventListener('abort', abort, {once: true});
-		await once(socket, 'secureConnect');
+		const socket = await dial({host, port, secureContext, ...options}, signal, onResolved);
+		addAbortListener(signal, () => afterParsing(() => socket.destroy(signal.reason as Error)));
 		if (socket.alpnProtocol === 'h2') return new GatewayConnection(socket, host, machine);
 		socket.destroy();
 		throw new Error('it does not serve grants');
@@ -89,6 +82,7 @@ export class GatewayConnection {
 			peerMaxConcurrentStreams: MAX_STREAMS,
 			settings: {enablePush: false},
 		});
+		this.#window = new ReceiveWindow(this.#session);
 		this.#session.on('error', (error: Error) => this.close(this.#lostError(error)));
 		let bytesAtPing = -1;
 		const pings = startInterval(unrefClock, times.grantPingMs, () => {
@@ -129,7 +123,10 @@ export class GatewayConnection {
 					.pipe(request);
 			else request.end(JSON.stringify(body));
 			try {
-				yield* readChunks(request, signal);
+				for await (const chunk of readChunks(request, signal)) {
+					this.#window.recordRead(chunk.length);
+					yield chunk;
+				}
 			} finally {
 				// The member may have refused the request before it has read the body.
 				afterParsing(() => {

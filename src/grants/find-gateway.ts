@@ -6,11 +6,14 @@ import {type KeyEndorsement} from '../membership/keyring.ts';
 import {describeCauses, getErrorCode, HekafsError} from '../system/errors.ts';
 import {abortWith} from '../system/util/abort-with.ts';
 import {startConnectTimer} from '../system/util/wait.ts';
-import {type GatewayAddress, GatewayConnection, type HolderIdentity} from './connection.ts';
+import {GatewayConnection, type HolderIdentity} from './connection.ts';
+import {type GatewayAddress} from './dial.ts';
 import {hashCertificate, type MemberContact, ROTATIONS_PATH} from './protocol.ts';
 
 /** For the handshake and the first response, on a member that all followers of another one have just turned to. */
 const ATTEMPT_TIMEOUT_MS = 10_000;
+/** A candidate whose name takes longer to resolve is tried again after the others, which may need no name server. */
+const POSTPONE_MS = 2000;
 /** Members that are not config servers are often switched off, so only a few are tried. */
 const CLIENTS_TRIED = 3;
 const MAX_ROTATIONS_BYTES = 2 ** 20;
@@ -97,7 +100,7 @@ export interface GatewaySearch {
  * Tries the candidates in turn.
  * @param begin Sends the first request to an authenticated member. If it succeeds, the connection stays open.
  * @throws HekafsError HEKAFS_KEY_REVOKED as soon as a member reports it; else HEKAFS_UNAUTHENTICATED if one has rejected
- *   the key or token; else HEKAFS_PEER_UNREACHABLE. The signal's reason.
+ *   the key or token; else HEKAFS_PEER_UNREACHABLE. As `parseProxy`. The signal's reason.
  */
 export const findGateway = async <T>(
 	{candidates, members, identity, signal}: GatewaySearch,
@@ -105,25 +108,31 @@ export const findGateway = async <T>(
 ): Promise<T> => {
 	const problems: string[] = [];
 	let rejection: HekafsError | undefined;
-	for (const address of candidates) {
+	const queue = candidates.map(address => ({address, mayPostpone: true}));
+	for (const {address, mayPostpone} of queue) {
 		const attempt = new AbortController();
 		const unlink = abortWith(signal, attempt);
-		const cancel = startConnectTimer(ATTEMPT_TIMEOUT_MS, () => attempt.abort(new Error('no response')));
+		const slowLookup = new Error('the lookup is slow');
+		let cancel = mayPostpone ? startConnectTimer(POSTPONE_MS, () => attempt.abort(slowLookup)) : undefined;
+		const onResolved = (): void => {
+			cancel?.();
+			cancel = startConnectTimer(ATTEMPT_TIMEOUT_MS, () => attempt.abort(new Error('no response')));
+		};
 		let connection: GatewayConnection | undefined;
 		try {
-			connection = await GatewayConnection.open(address, identity, attempt.signal);
+			connection = await GatewayConnection.open(address, identity, attempt.signal, onResolved);
 			await authenticate(connection, members);
 			return await begin(connection, address);
 		} catch (error) {
 			connection?.close();
 			signal.throwIfAborted();
 			if (getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
+			if (getErrorCode(error) === 'HEKAFS_USAGE' && connection === undefined) throw error;
 			if (error instanceof HekafsError && error.code === 'HEKAFS_UNAUTHENTICATED') rejection = error;
-			// A name with several addresses fails with an AggregateError that has no message.
-			const cause: unknown = error instanceof AggregateError ? error.errors.at(-1) : error;
-			problems.push(`${formatHostPort(address.host, address.port)}: ${describeCauses(cause).trim()}`);
+			if (attempt.signal.reason === slowLookup) queue.push({address, mayPostpone: false});
+			else problems.push(`${formatHostPort(address.host, address.port)}: ${describeCauses(error).trim()}`);
 		} finally {
-			cancel();
+			cancel?.();
 			unlink();
 		}
 	}

@@ -2,7 +2,7 @@
  * The only server that accepts the key of a grant. It shares hekafsd's port, but no route, connection slot or key list
  * with the peer API. Each request is checked against the registry, and a revocation ends those in progress.
  */
-import {type IncomingHttpHeaders, performServerHandshake} from 'node:http2';
+import {type IncomingHttpHeaders, performServerHandshake, type ServerHttp2Session} from 'node:http2';
 import {type Socket} from 'node:net';
 import {createServer, type Server, type TLSSocket} from 'node:tls';
 import * as z from 'zod';
@@ -34,6 +34,7 @@ import {
 	REDEEM_PATH,
 	ROTATIONS_PATH,
 } from './protocol.ts';
+import {ReceiveWindow} from './receive-window.ts';
 import {type GrantRegistry} from './registry.ts';
 
 /** Connections without a valid key. A new one evicts the oldest. */
@@ -42,6 +43,8 @@ const ANONYMOUS_LIFETIME_MS = 20_000;
 /** A holder needs one for a rotated key, and one for its session or token. */
 const MAX_ANONYMOUS_REQUESTS = 2;
 const MAX_CONNECTIONS = 4096;
+/** The connections of a grant whose uploads may have large windows, which the member may have to buffer. */
+const FAST_UPLOADS_PER_GRANT = 4;
 /** The time that a client has to read why its connection ends. */
 const CLOSE_GRACE_MS = 1000;
 /** A holder pings every 5 s. One that has sent nothing for this long, or at most twice as long, is frozen or gone. */
@@ -73,6 +76,7 @@ export interface GatewayOptions {
 
 interface Connection {
 	readonly socket: TLSSocket;
+	readonly session: ServerHttp2Session;
 	readonly fingerprint: string;
 	readonly address: string;
 	readonly exchanges: Set<GatewayExchange>;
@@ -101,6 +105,7 @@ export class Gateway implements GatewayPort {
 	readonly #anonymous = new Map<string, {socket: Socket; readonly cancelTimer: () => void}>();
 	readonly #connections = new Set<Connection>();
 	readonly #allowances = new Map<string, Allowance>();
+	readonly #uploadWindows = new Map<Connection, ReceiveWindow>();
 	#tls: {readonly pem: string; readonly server: Server} | undefined;
 	#cancelCheck = (): void => undefined;
 	#silenceChecks: Timer | undefined;
@@ -180,6 +185,7 @@ export class Gateway implements GatewayPort {
 		entry.socket = socket;
 		const connection: Connection = {
 			socket,
+			session: performServerHandshake(socket, HTTP2_OPTIONS),
 			fingerprint: hashCertificate(raw),
 			address: normalizeAddress(socket.remoteAddress ?? ''),
 			exchanges: new Set(),
@@ -188,7 +194,7 @@ export class Gateway implements GatewayPort {
 			bytesRead: 0,
 		};
 		socket.once('close', () => this.#forget(connection));
-		performServerHandshake(socket, HTTP2_OPTIONS)
+		connection.session
 			.on('error', () => afterParsing(() => socket.destroy()))
 			.on('stream', (stream, headers) => {
 				const exchange = new GatewayExchange(stream);
@@ -238,10 +244,16 @@ export class Gateway implements GatewayPort {
 		exchange.signal.throwIfAborted();
 		const grant = this.#authenticate(connection);
 		if (connection.grant === undefined) this.#admit(connection, grant);
-		return this.#run(path, exchange, {grant, machine: connection.machine, address, signal: exchange.signal});
+		const context = {grant, machine: connection.machine, address, signal: exchange.signal};
+		return this.#run(path, connection, exchange, context);
 	}
 
-	async #run(path: string, exchange: GatewayExchange, context: GrantContext): Promise<void> {
+	async #run(
+		path: string,
+		connection: Connection,
+		exchange: GatewayExchange,
+		context: GrantContext,
+	): Promise<void> {
 		const {grant, signal} = context;
 		const allowance = this.#allowances.get(grant.id) ?? new Allowance(this.#options.clock);
 		this.#allowances.set(grant.id, allowance);
@@ -260,13 +272,27 @@ export class Gateway implements GatewayPort {
 			throw new DisclosedError('HEKAFS_REFUSED', `the grant ${grant.name} may not ${endpoint.access}`);
 		const request =
 			endpoint.request === undefined
-				? exchange.readBody(async bytes => allowance.transfer(bytes, signal))
+				? exchange.readBody(async bytes => {
+						this.#findUploadWindow(connection)?.recordRead(bytes);
+						await allowance.transfer(bytes, signal);
+					})
 				: await exchange.readRequest(endpoint.request, endpoint.maxBodyBytes);
 		const reply = await handle(request, context);
 		for await (const chunk of endpoint.kind === undefined ? [JSON.stringify(reply)] : (reply as ByteStream)) {
 			await allowance.transfer(chunk.length, signal);
 			await exchange.write(chunk);
 		}
+	}
+
+	/** A connection keeps its window until it closes. Without one, it has HTTP/2's default. */
+	#findUploadWindow(connection: Connection): ReceiveWindow | undefined {
+		const windows = this.#uploadWindows;
+		if (!windows.has(connection) && this.#connections.has(connection)) {
+			const siblings = [...windows.keys()].filter(({grant}) => grant!.id === connection.grant!.id);
+			if (siblings.length < FAST_UPLOADS_PER_GRANT)
+				windows.set(connection, new ReceiveWindow(connection.session));
+		}
+		return windows.get(connection);
 	}
 
 	/** @throws KeyError; DisclosedError HEKAFS_PEER_UNREACHABLE if this member may have missed a revocation. */
@@ -305,6 +331,7 @@ export class Gateway implements GatewayPort {
 
 	#forget(connection: Connection): void {
 		if (!this.#connections.delete(connection)) return;
+		this.#uploadWindows.delete(connection);
 		this.#options.registry.recordContact(connection.grant!.id, this.#describeContact(connection, 0));
 		if (this.isInUse) return;
 		this.#silenceChecks?.stop();

@@ -88,6 +88,8 @@ export const times = {
 	followerHeartbeatMs: 10 * tickMs,
 	/** The holder of a grant counts its member as down if that sends nothing between two pings. */
 	grantPingMs,
+	/** How long the data that is in flight between a member and a holder takes to arrive, so how late a ping can be. */
+	grantQueueMs: grantPingMs / 3,
 	/** How long a follower needs to notice a silent member, to try it once more, and to reach the next. */
 	followerFailoverMs: 2 * grantPingMs + 2 * lostHostMs,
 	/** `hfs_config lock` ends its command if the lock has not been confirmed for this long, which outlasts a hung server. */
@@ -112,6 +114,7 @@ ok(
 	'a correction would count as the failed release (P23)',
 );
 ok(hungServerMs + 2 * tickMs < times.lockLeaseMs, 'a hung server would end a locked command (P11)');
+ok(2 * times.grantQueueMs < grantPingMs, 'a transfer on a slow link would count as a lost member');
 ok(pingTimeoutMs % 1000 === 0 && lostHostMs % 1000 === 0, 'GlusterFS takes whole seconds');
 
 /** The user's settings that the guarantees depend on. */

@@ -1,5 +1,6 @@
 /** A background process on a lab host that a test can signal, monitor and wait for. */
 import {execa} from 'execa';
+import {WITHOUT_PROXY} from './run-command.ts';
 import {listChildPids, readProcess} from './machine-processes.ts';
 import {waitFor} from '../wait-for.ts';
 
@@ -29,7 +30,13 @@ export const startHostProcess = async (
 	// nsenter stops itself when its child is stopped, and continues the child when it is continued. `timeout` without a
 	// limit does neither, so it runs between the two.
 	const [program, ...args] = [...enter, 'timeout', '--foreground', '0', ...argv];
-	const nsenter = execa(program!, args, {stdin: 'ignore', all: true, buffer: false, reject: false, env});
+	const nsenter = execa(program!, args, {
+		stdin: 'ignore',
+		all: true,
+		buffer: false,
+		reject: false,
+		env: {...WITHOUT_PROXY, ...env},
+	});
 	let text = '';
 	nsenter.all.setEncoding('utf8').on('data', (part: string) => (text += part));
 	let hasExited = false;

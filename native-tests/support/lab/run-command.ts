@@ -2,6 +2,9 @@
 import {execa} from 'execa';
 import {DEFAULT_TIMEOUT_MS} from '../wait-for.ts';
 
+/** This machine's proxy is not reachable from a lab. */
+export const WITHOUT_PROXY = {https_proxy: '', HTTPS_PROXY: ''};
+
 export interface CommandOptions {
 	/** Time until the command is killed. Default: `DEFAULT_TIMEOUT_MS`. */
 	readonly timeoutMs?: number;
@@ -39,7 +42,7 @@ export const runCommand = async (
 		reject: false,
 		stripFinalNewline: false,
 		...(input === undefined ? {stdin: 'ignore'} : {input}),
-		...(env === undefined ? {} : {env}),
+		env: {...(prefix.length > 0 && WITHOUT_PROXY), ...env},
 		...(cwd === undefined ? {} : {cwd}),
 	});
 	const pipeTimer = setTimeout(() => {
