@@ -52,11 +52,15 @@ interface Participant {
 	getAbsence(): {readonly isDown: boolean; readonly vanished: readonly string[]};
 }
 
-/** Lists the followers that a question concerns. They share each request to the members. */
+/**
+ * Lists the followers that a question concerns. They share each request to the members.
+ * @param onProgress Called when a follower has received more of the files. Repeating a transfer does not count.
+ */
 const findFollowers = async (
 	{list}: KnownFollowers,
 	question: FollowerQuestion,
 	clock: Clock,
+	onProgress: () => void,
 ): Promise<Participant[]> => {
 	const fetchAll = async () => new Map((await list(question)).map(each => [each.id, each]));
 	let latest = {endMs: Infinity, followers: fetchAll()};
@@ -69,6 +73,7 @@ const findFollowers = async (
 	};
 	return [...(await fetchRecent()).values()].map(first => {
 		let [last, seenMs] = [first, clock.now() - (first.goneMs ?? 0)];
+		let progress = first.progress ?? 0;
 		return {
 			uuid: first.id,
 			label: {node: first.name, directories: first.directories},
@@ -79,6 +84,10 @@ const findFollowers = async (
 					return undefined;
 				}
 				[last, seenMs] = [listed, clock.now()];
+				if (listed.answer === undefined && (listed.progress ?? 0) > progress) {
+					progress = listed.progress!;
+					onProgress();
+				}
 				const warning = listed.problem ?? undefined;
 				return listed.answer ?? {isComplete: warning !== undefined, results: [], warning};
 			},
@@ -200,11 +209,12 @@ export const createHookReporter = (
 		const followFollowers = async (): Promise<void> => {
 			const kind = id === undefined ? 'content' : 'transaction';
 			const question = {id: request.id, kind, path: path ?? '', run, only} as const;
+			const restartTimeout = (): void => void (deadlineMs = clock.now() + timeoutMs);
 			const followed = new Map<NodeUuid, Promise<void>>();
 			for (;;) {
 				const isLast =
 					only !== undefined || !followers.mayBeFailingOver(question.path) || clock.now() >= deadlineMs;
-				const found = (await findFollowers(followers, question, clock)).filter(
+				const found = (await findFollowers(followers, question, clock, restartTimeout)).filter(
 					({uuid}) => !followed.has(uuid),
 				);
 				for (const {uuid} of found) open.add(uuid);

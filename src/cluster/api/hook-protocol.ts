@@ -106,6 +106,8 @@ export const followerListSchema = z
 			member: nodeUuidSchema,
 			/** The time since the follower was lost; null while it is connected and responds. */
 			goneMs: counterSchema.nullable(),
+			/** The bytes that its stream has carried while a question has waited behind them. HekaFS 0.6.0 does not send it. */
+			progress: counterSchema.optional(),
 			isCurrent: z.boolean(),
 			/** Whether `hooks` may be incomplete, because the follower has not reported since it connected. */
 			mayHaveHooks: z.boolean().optional(),

@@ -18,6 +18,8 @@ import {FORGET_MS, intersectPaths} from './turn-table.ts';
 
 /** A follower that has accepted no data for this long loses its stream, which would retain an old state. */
 const STALLED_MS = 60_000;
+/** A large file is sent in pieces, so that its progress shows, and the member encrypts and buffers one piece at a time. */
+const PIECE_BYTES = 64 * 1024;
 /** A feed outlives its last follower by this time, so that a follower that returns gets only the changes. */
 const FEED_LINGER_MS = 60_000;
 /**
@@ -35,6 +37,9 @@ interface Stream {
 	/** The rest of the batch that is being sent, last chunk first. */
 	chunks: Buffer[];
 	sentMs: number;
+	/** See `ListedFollower.progress`. */
+	progress: number;
+	/** Those that have not been sent yet. */
 	questions: HookQuestion[];
 	needsHeartbeat: boolean;
 	/** Ends the stream. */
@@ -128,6 +133,7 @@ export class FollowerHub {
 			feed,
 			chunks: [],
 			sentMs: this.#now(),
+			progress: 0,
 			questions: [],
 			needsHeartbeat: true,
 			wake: () => undefined,
@@ -139,21 +145,27 @@ export class FollowerHub {
 		signal.addEventListener('abort', wake);
 		try {
 			await feed.sync();
+			/** The questions from before the last batch. They precede the next, or a busy file could delay them for ever. */
+			let due: readonly HookQuestion[] = [];
+			let sentRelease = feed.state.release;
 			for (let version = base; !signal.aborted;) {
 				if (stream.error !== undefined) throw stream.error;
 				if (stream.chunks.length > 0) {
-					stream.sentMs = this.#now();
-					yield stream.chunks.pop()!;
-				} else if (version !== feed.state.version) {
+					yield this.#takePiece(stream, follower);
+				} else if (version !== feed.state.version && due.length === 0) {
+					[due, sentRelease] = [stream.questions, feed.state.release];
 					[stream.chunks, version, stream.needsHeartbeat] = [
 						feed.encodeBatch(version).toReversed(),
 						feed.state.version,
 						false,
 					];
 				} else if (stream.needsHeartbeat || stream.questions.length > 0) {
-					[stream.chunks, stream.needsHeartbeat] = [
-						[encodeNotice({release: feed.state.release, questions: stream.questions.splice(0)})],
+					const questions = version === feed.state.version ? stream.questions : due;
+					stream.questions = stream.questions.filter(each => !questions.includes(each));
+					[stream.chunks, stream.needsHeartbeat, due] = [
+						[encodeNotice({release: sentRelease, questions})],
 						false,
+						[],
 					];
 				} else await new Promise<void>(resolve => (stream.wake = resolve));
 			}
@@ -285,6 +297,24 @@ export class FollowerHub {
 		return follower;
 	}
 
+	/**
+	 * Removes the next piece from a stream. The follower has then read all but a few seconds of the earlier ones (see
+	 * receive-window.ts), so it is not silent, although it cannot answer a question that waits behind them.
+	 */
+	#takePiece(stream: Stream, follower: KnownFollower | undefined): Buffer {
+		let piece = stream.chunks.pop()!;
+		if (piece.length > PIECE_BYTES) {
+			stream.chunks.push(piece.subarray(PIECE_BYTES));
+			piece = piece.subarray(0, PIECE_BYTES);
+		}
+		stream.sentMs = this.#now();
+		if (stream.questions.length > 0 && follower?.silentSinceMs !== undefined) {
+			stream.progress += piece.length;
+			follower.silentSinceMs = stream.sentMs;
+		}
+		return piece;
+	}
+
 	#end(stream: Stream, error: Error): void {
 		[stream.error, stream.chunks] = [error, []];
 		stream.wake();
@@ -331,6 +361,7 @@ export class FollowerHub {
 			directories: grant.read,
 			member: this.#options.self,
 			goneMs: isGone ? silenceMs : null,
+			progress: stream?.progress,
 			isCurrent: stream?.feed.hasRelease(report.release) === true,
 		};
 	}
