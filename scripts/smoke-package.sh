@@ -7,7 +7,8 @@ Usage: scripts/smoke-package.sh [--debootstrap] [--systemd | --posix] DEB
 
   --debootstrap   use a fresh Debian 12 from debootstrap (takes minutes and needs a Debian mirror: npm run smoke);
                   default: an overlay on this machine's root, which must have the dependencies of DEB
-  --systemd       boot the root directory with systemd in a container; default: run only the package's programs
+  --systemd       boot the root directory with systemd in a container, and also test the package hekafs-follower
+                  beside DEB; default: run only the package's programs
   --posix         only run the POSIX cases on the mount, on GlusterFS and on the disk, and print their results
 
 On amd64, an arm64 package runs in an emulated Debian 12, without --debootstrap or --systemd. That needs a Debian
@@ -37,6 +38,7 @@ trap 'chattr -R -i "$work" 2>/dev/null || true; rm -rf --one-file-system "$work"
 mkdir -p "$work"/{root,upper,overlay-work,state,glusterd,debs}
 
 make_debs "$deb"
+[ "$inside" != smoke-systemd-inside.sh ] || cp "${deb%hekafs_*}hekafs-follower_${deb##*hekafs_}" "$work/debs/follower.deb"
 isolate=(unshare --mount --pid --fork --kill-child --net --uts --ipc)
 
 if [ "$(dpkg-deb --field "$deb" Architecture)/$(dpkg --print-architecture)" = arm64/amd64 ]; then

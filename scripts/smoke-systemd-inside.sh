@@ -65,8 +65,29 @@ shell "dpkg reinstalls the package with /etc under git" 'git init -q /etc && dpk
 shell "a daemon runs outside the service" 'systemctl disable --now hekafsd && hekafsd --daemonize && cat /run/hekafs/hekafsd.pid >/tmp/pid'
 shell "an upgrade reloads that daemon" 'dpkg --force-unsafe-io -i /mnt/second.deb && [ "$(cat /run/hekafs/hekafsd.pid)" = "$(cat /tmp/pid)" ] && [ /proc/$(cat /tmp/pid)/exe -ef /usr/lib/hekafs/bin/node ] && ! systemctl is-active hekafsd'
 eventually "healthy after the upgrade" 'test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file'
+shell "a holder gets a grant and a copy" 'mkdir /etc/hekafs/web && echo 1 >/etc/hekafs/web/file &&
+	hfs_config grant create web --read web | hfs_config grant redeem --server 127.0.0.1 --out /etc/hekafs-grant &&
+	hfs_config follow /etc/copy --once --grant /etc/hekafs-grant'
 shell "removing the package stops that daemon before it removes the ignore rule" 'dpkg -r hekafs && ! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist" && ! grep -x /hekafs/ /etc/.gitignore'
 shell "no unit has failed" 'systemctl --failed --no-legend && [ -z "$(systemctl --failed --no-legend | grep hekafs)" ]'
+
+shell "the removal has left no mount point" 'test ! -e /etc/hekafs'
+shell "a service needs a follower's files, and starts time out after 1 s" 'mkdir -p /etc/systemd/system.conf.d &&
+	printf "[Manager]\nDefaultTimeoutStartSec=1\n" >/etc/systemd/system.conf.d/short.conf &&
+	printf "[Unit]\nWants=hekafs-follower.service\nAfter=hekafs-follower.service\nAssertPathExists=/run/hekafs-follower/ready\n[Service]\nExecStart=sleep infinity\n" >/etc/systemd/system/web.service &&
+	systemctl daemon-reload && mkdir -m 700 /etc/hekafs && chattr +i /etc/hekafs'
+shell "dpkg installs the follower without a cluster, on the mount point that 0.6.0 has left" 'timeout 60 dpkg --force-unsafe-io -i /mnt/follower.deb 2>&1 | grep "still waiting for its files"'
+eventually "the follower uses the directory" 'runuser -u nobody -- grep "cannot reach" /etc/hekafs/.hekafs/status.json'
+shell "the service waits for the follower, and the boot does not" 'systemctl start --no-block web && timeout 10 systemctl start multi-user.target &&
+	systemctl list-jobs | grep "web.service.*waiting" && [ "$(systemctl show --property NRestarts --value hekafs-follower)" = 0 ] &&
+	! systemctl show --property After multi-user.target | grep hekafs-follower'
+shell "the follower is killed" 'systemctl kill --signal KILL hekafs-follower'
+eventually "the service gives up" '! systemctl list-jobs | grep web.service'
+shell "it has not started without files" '! systemctl is-active web'
+shell "with a copy, it starts while the cluster is down" 'systemctl stop hekafs-follower && rm -r /etc/hekafs && mv /etc/copy /etc/hekafs && systemctl start web'
+shell "it keeps running while dpkg restarts the follower" 'systemctl show --property MainPID web hekafs-follower >/tmp/pids && dpkg-reconfigure hekafs-follower &&
+	[ "$(systemctl show --property MainPID web hekafs-follower | grep MainPID | grep -cvxFf /tmp/pids)" = 1 ] && systemctl is-active web hekafs-follower && test -e /run/hekafs-follower/ready'
+shell "removing the package stops the follower" 'dpkg -r hekafs-follower && ! systemctl is-active hekafs-follower'
 inside systemctl poweroff >/dev/null 2>&1 || true
 tries=0
 while kill -0 "$booted" 2>/dev/null; do

@@ -14,7 +14,9 @@ import {
 } from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {fileURLToPath} from 'node:url';
 import test, {type ExecutionContext} from 'ava';
+import {testWith} from '../support/privileged.ts';
 
 const makeRoot = (t: ExecutionContext): string => {
 	const root = realpathSync(mkdtempSync(join(tmpdir(), 'hekafs-packaging-')));
@@ -24,8 +26,8 @@ const makeRoot = (t: ExecutionContext): string => {
 	return root;
 };
 
-const runScript = (root: string, name: string, argument: string): string => {
-	const path = new URL(`../../../packaging/debian/hekafs.${name}`, import.meta.url);
+const runScript = (root: string, name: string, argument: string, owner = 'hekafs'): string => {
+	const path = new URL(`../../../packaging/debian/${owner}.${name}`, import.meta.url);
 	const text = readFileSync(path, 'utf8').replaceAll(/\/(?=(?:etc|run|usr|var)\/)/g, `${root}/`);
 	return spawnSync('sh', ['-c', text, name, argument], {encoding: 'utf8'}).stderr;
 };
@@ -76,6 +78,40 @@ test("purge keeps the directories that another installation's hekafsd uses", asy
 		existsSync(state) || existsSync(join(root, 'var/log/hekafs')) || existsSync(join(root, 'run/hekafs')),
 	);
 });
+
+test('removal leaves no private mount point, unless another installation uses it', async t => {
+	const root = makeRoot(t);
+	const lock = join(root, 'run/hekafs/hekafsd.pid');
+	const daemon = await start(t, 'flock', lock, 'sh', '-c', 'echo runs; read -r line');
+	runScript(root, 'postrm', 'remove');
+	t.true(existsSync(join(root, 'etc/hekafs')));
+	daemon.child.stdin.end();
+	await daemon.ended;
+	runScript(root, 'postrm', 'remove');
+	t.false(existsSync(join(root, 'etc/hekafs')));
+
+	mkdirSync(join(root, 'etc/hekafs'), 0o700);
+	const installUnits = fileURLToPath(new URL('../../../packaging/install-units', import.meta.url));
+	t.is(spawnSync(installUnits, ['--remove'], {env: {...process.env, DESTDIR: root}}).status, 0);
+	t.false(existsSync(join(root, 'etc/hekafs')));
+});
+
+testWith('root')(
+	"the follower's package removes a former mount point, but no directory of an admin or follower",
+	t => {
+		const survives = (mode: number, ...files: string[]): boolean => {
+			const root = makeRoot(t);
+			chmodSync(join(root, 'etc/hekafs'), mode);
+			for (const file of files) writeFileSync(join(root, 'etc', file), '');
+			t.is(runScript(root, 'postinst', 'configure', 'hekafs-follower'), '');
+			return existsSync(join(root, 'etc/hekafs'));
+		};
+		t.false(survives(0o700, 'hekafs.conf'));
+		t.true(survives(0o700));
+		t.true(survives(0o755, 'hekafs.conf'));
+		t.true(survives(0o700, 'hekafs.conf', 'hekafs/file'));
+	},
+);
 
 test('installation explains the handover if another hekafsd is running', async t => {
 	const root = makeRoot(t);

@@ -94,10 +94,11 @@
         path: '{{ hekafs_grant_file }}'
         owner: "{{ hekafs_grant.user | default('root') }}"
 
-    # The start returns once the files exist.
+    # The start returns once the files exist. systemd would wait for an unreachable cluster without a limit.
     - name: Start the follower
       ansible.builtin.systemd:
         name: hekafs-follower
         state: started
         enabled: true
+      timeout: 600
       when: hekafs_follows
