@@ -153,8 +153,8 @@ test.serial('a holder waits for a slow lookup, and does not wait for the next', 
 	const member = await startGateway(t);
 	const never = new EventTarget();
 	let lookups = 0;
-	// Longer than the timeout of a connection.
-	stubResolver(t, 'slow.invalid', async () => (++lookups === 1 ? sleep(2500) : once(never, 'answer')));
+	// The resolver waits this long for a silent name server.
+	stubResolver(t, 'slow.invalid', async () => (++lookups === 1 ? sleep(5000) : once(never, 'answer')));
 	const credential = await redeemToken(
 		withAddresses(await member.createToken({read: ['a']}), 'slow.invalid'),
 		[],
