@@ -85,6 +85,8 @@ demo_up() {
 		check_machine
 		unshare --pid --mount --fork true || fail "cannot create namespaces" "Start the container with --privileged."
 		install_and_build
+		install_packages dnsmasq-base
+		command -v dnsmasq >/dev/null || fail "dnsmasq is missing" "The demo's follower runs it. Install it with your package manager."
 	fi
 	lock_demo
 	demo_runs || spawn_demo
@@ -95,7 +97,7 @@ demo_up() {
 	wait $! && demo_runs ||
 		abort_demo "the demo did not start, and was removed" "$(cat "$DEMO_RUN/log" 2>/dev/null)"
 	trap - INT TERM
-	demo_request status || exit
+	demo_request releases && echo && demo_request status || exit
 	cat <<NEXT
 
 The demo is running. h1 to h3 each mount /etc/hekafs, and h4 follows into /srv/config. Try:

@@ -10,6 +10,7 @@ import {findLimitation} from '../runner/machine.ts';
 import {joinAll, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
+import {deployNames, showReleases} from './name-server.ts';
 import {bootFollower, bootNodes, grantFollower, installNode, listShellPrefix} from './node.ts';
 import {publishStatusPages} from './status-pages.ts';
 
@@ -17,7 +18,7 @@ const [socketPath, program, command] = process.argv.slice(2) as [string, string,
 
 const SERVERS = 3;
 
-const startCluster = async (): Promise<readonly Host[]> => {
+const startCluster = async (): Promise<{hosts: readonly Host[]; releases: string}> => {
 	const limitation = await findLimitation('smoke');
 	if (limitation !== undefined) throw new Error(limitation.reason);
 	const lab = await Lab.up(SERVERS + 1, {prepare: async host => installNode(host, program)});
@@ -30,12 +31,13 @@ const startCluster = async (): Promise<readonly Host[]> => {
 	for (const host of hosts.slice(1)) await runHfsConfig(host, 'serve');
 	await runHfsConfig(lab.host(1), 'init');
 	for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+	await deployNames(lab.host(1), 1);
 	await grantFollower(lab.host(1), lab.host(SERVERS + 1));
 	await bootFollower(lab.host(SERVERS + 1));
-	return lab.hosts;
+	return {hosts: lab.hosts, releases: await showReleases(lab.host(1), lab.host(SERVERS + 1))};
 };
 
-const hosts = await startCluster().catch((error: unknown) => {
+const {hosts, releases} = await startCluster().catch((error: unknown) => {
 	console.error(describeError(error));
 	process.exit(EXIT.failure);
 });
@@ -52,7 +54,7 @@ const formatStatus = (): string =>
 		'NODE  STATE        STATUS PAGE',
 		...hosts.map(
 			host =>
-				`${host.name}    ${describeState(host).padEnd(13)}${pages.get(host.name) ?? 'none: a follower of web/'}`,
+				`${host.name}    ${describeState(host).padEnd(13)}${pages.get(host.name) ?? 'none: a follower of dns/ and web/'}`,
 		),
 	].join('\n');
 
@@ -61,6 +63,7 @@ const performAction = async (action?: string, name?: string): Promise<string> =>
 	// `poweroff -f` in a node's shell ends its namespaces.
 	for (const host of hosts) if (host.isOn() && !host.namespaces.alive()) await host.powerOff();
 	if (action === 'status') return formatStatus();
+	if (action === 'releases') return releases;
 	const host = hosts.find(each => each.name === name)!;
 	if (action === 'power-off') {
 		if (host.isOn()) await host.powerOff();

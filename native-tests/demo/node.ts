@@ -5,6 +5,7 @@ import {ADMIN_ENV, createAdmin} from '../support/cluster/admin.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {probePeers} from '../support/lab/lab.ts';
 import {repositoryPath} from '../support/programs.ts';
+import {startNameServer} from './name-server.ts';
 
 /** The node's own copy of the build, which a rebuild of the clone does not change. */
 const PROGRAM = '/srv/program';
@@ -50,23 +51,27 @@ export const bootNodes = async (hosts: readonly Host[]): Promise<void> => {
 	await Promise.all(hosts.map(async host => host.run(['hekafsd', '--daemonize'], {env: ADMIN_ENV})));
 };
 
-/** Lets a host that is no member read the directory `web`. */
+/** Lets a host that is no member read the directories `dns` and `web`. */
 export const grantFollower = async (member: Host, follower: Host): Promise<void> => {
-	const token = await member.run(['hfs_config', 'grant', 'create', follower.name, '--read', 'web'], {
-		env: ADMIN_ENV,
-	});
+	const token = await member.run(
+		['hfs_config', 'grant', 'create', follower.name, '--read', 'dns', '--read', 'web'],
+		{
+			env: ADMIN_ENV,
+		},
+	);
 	await follower.run(['hfs_config', 'grant', 'redeem', '--out', '/srv/grant'], {
 		env: ADMIN_ENV,
 		input: token,
 	});
 };
 
-/** Starts the follower on a host that has just been powered on. Its files are in /srv, which persists. */
+/** Starts the follower and its name server on a host that has just been powered on. Its files are in /srv, which persists. */
 export const bootFollower = async (host: Host): Promise<void> => {
 	const follow = 'hfs_config follow /srv/config --grant /srv/grant --plugins /etc/hekafs.d';
 	await host.shell(`mkdir /etc/hekafs.d && setsid -f ${follow} >>/srv/follower.log 2>&1`, [], {
 		env: ADMIN_ENV,
 	});
+	await startNameServer(host);
 };
 
 /** Returns the prefix that runs a command in root's home on the node. Further `NAME=value` words may follow it. */
