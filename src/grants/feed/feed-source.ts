@@ -60,9 +60,10 @@ export const createFeedSource = (node: ControllerState, store: Store, mountpoint
 			requireQuorum();
 			for (const path of listInner(directories)) await store.barriers.wait(path);
 			if (store.mirror !== undefined && reads > 1) {
-				store.mirror.catchUp();
+				// Beside a writer that never pauses, some path is always outdated, so later changes are not awaited.
+				const hasCaughtUp = store.mirror.catchUp('readable');
 				const isMirrored = (): boolean =>
-					intersectPaths(store.mirror!.listOutdatedPaths() ?? [], directories).length === 0;
+					hasCaughtUp() || intersectPaths(store.mirror!.listOutdatedPaths() ?? [], directories).length === 0;
 				const timeoutMs = Math.min(READ_MS * reads, times.stuckMs);
 				await pollUntil(isMirrored, {intervalMs: 2 * READ_MS, timeoutMs, clock: node.ports});
 			}

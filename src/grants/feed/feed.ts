@@ -184,7 +184,7 @@ export class Feed {
 		for (let round = 0; ; round++) {
 			if (this.#isStopped) throw new Error('the feed has stopped');
 			const first = isSync ? 'open files' : this.#isAhead ? 'closed files' : 'none';
-			const reads = this.#state === undefined ? Infinity : this.#marks.size;
+			const reads = this.#state === undefined && round === 0 ? Infinity : this.#marks.size;
 			const {tree, unreported} = await this.#source.settle(
 				this.directories,
 				round === 0 ? first : 'closed files',

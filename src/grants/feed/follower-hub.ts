@@ -138,7 +138,7 @@ export class FollowerHub {
 			needsHeartbeat: true,
 			wake: () => undefined,
 		};
-		const follower = instance === undefined ? undefined : this.#register(instance, context, stream, base);
+		const follower = instance === undefined ? undefined : this.#register(instance, context, stream);
 		const wake = (): void => stream.wake();
 		const unsubscribe = feed.changed.subscribe(wake);
 		shared.streams.add(stream);
@@ -267,12 +267,7 @@ export class FollowerHub {
 		return shared;
 	}
 
-	#register(
-		instance: string,
-		{grant, machine}: GrantContext,
-		stream: Stream,
-		release: string | null,
-	): KnownFollower {
+	#register(instance: string, {grant, machine}: GrantContext, stream: Stream): KnownFollower {
 		const id = identifyFollower(grant.id, machine, instance);
 		const before = this.#followers.get(id);
 		if (before?.stream !== undefined)
@@ -288,7 +283,7 @@ export class FollowerHub {
 			name: machine === grant.name ? machine : `${grant.name}@${machine}`,
 			grant,
 			stream,
-			report: {problem: null, hooks: [], ...before?.report, release, mayHaveHooks: true},
+			report: {release: null, problem: null, hooks: [], ...before?.report, mayHaveHooks: true},
 			reportBytes: before?.reportBytes ?? 0,
 			answers: new Map(),
 			silentSinceMs: undefined,
