@@ -121,6 +121,11 @@ test('a follower ignores a record that a crash has torn, and its manifest does n
 	{
 		using tree = new LocalTree(directory);
 		t.deepEqual(tree.scan(), NO_DIFFERENCES);
+		await storeEntries(tree, diffTrees({}, {'web/a': 'file 644 2'}));
+	}
+	{
+		using tree = new LocalTree(directory);
+		t.deepEqual(tree.scan(), NO_DIFFERENCES);
 		for (let i = 0; i < 12; i++) await storeEntries(tree, diffTrees({}, many(`release-${i}-`)));
 	}
 	t.notRegex(fs.readFileSync(manifest, 'utf8'), /torn|release-0-/);
