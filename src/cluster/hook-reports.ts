@@ -33,7 +33,7 @@ export interface HookReport {
 export interface KnownFollowers {
 	/** Lists the followers of all members that respond; with a question, those that it concerns. */
 	readonly list: (question?: FollowerQuestion) => Promise<readonly ListedFollower[]>;
-	/** Whether followers of a path may be missing from the list, because their member has just failed. */
+	/** Whether followers of a path may be missing from the list, because their member has just failed. `list` can reveal that. */
 	readonly mayBeFailingOver: (path: BytePath) => boolean;
 }
 
@@ -57,7 +57,7 @@ interface Participant {
  * @param onProgress Called when a follower has received more of the files. Repeating a transfer does not count.
  */
 const findFollowers = async (
-	{list}: KnownFollowers,
+	{list, mayBeFailingOver}: KnownFollowers,
 	question: FollowerQuestion,
 	clock: Clock,
 	onProgress: () => void,
@@ -96,7 +96,7 @@ const findFollowers = async (
 				const running = last.goneMs === null ? last.hooks.filter(({state}) => state === 'running') : [];
 				const isGone = clock.now() - seenMs >= (running.length > 0 ? times.turnLostMs : times.failureGraceMs);
 				return {
-					isDown: isGone && running.length === 0,
+					isDown: isGone && running.length === 0 && !mayBeFailingOver(question.path),
 					vanished: isGone ? running.map(({name}) => name) : [],
 				};
 			},
@@ -212,14 +212,15 @@ export const createHookReporter = (
 			const restartTimeout = (): void => void (deadlineMs = clock.now() + timeoutMs);
 			const followed = new Map<NodeUuid, Promise<void>>();
 			for (;;) {
-				const isLast =
-					only !== undefined || !followers.mayBeFailingOver(question.path) || clock.now() >= deadlineMs;
+				const wasFailingOver = followers.mayBeFailingOver(question.path);
 				const found = (await findFollowers(followers, question, clock, restartTimeout)).filter(
 					({uuid}) => !followed.has(uuid),
 				);
 				for (const {uuid} of found) open.add(uuid);
 				hasAllNodes = true;
 				for (const each of found) followed.set(each.uuid, follow(each));
+				const isFailingOver = wasFailingOver || followers.mayBeFailingOver(question.path);
+				const isLast = only !== undefined || !isFailingOver || clock.now() >= deadlineMs;
 				if (isLast || isCancelled || signal.aborted) break;
 				await sleep(clock, POLL_MS);
 			}

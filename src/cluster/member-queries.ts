@@ -71,7 +71,7 @@ export const createMemberQueries = (
 						goneMs === null && (hooks.length > 0 || isUnknown === true),
 				);
 			const answers = await Promise.all([askFollowers(), ...asked.map(async ({uuid}) => askForHooks(uuid))]);
-			line(JSON.stringify(isKnown || answers.includes(true)));
+			line(JSON.stringify(isKnown || answers.includes(true) || followers.mayBeFailingOver('')));
 			return {text: ''};
 		},
 		lookUpAccounts: async ({accounts}) => ({accounts: await lookUpAll(accounts)}),

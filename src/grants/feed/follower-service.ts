@@ -45,6 +45,8 @@ export class FollowerService {
 	readonly #notices: Task;
 	/** When each member last said that it has no followers. */
 	readonly #idlePeers = new Map<NodeUuid, number>();
+	/** The first and the last failure of each member that has not listed its followers since. */
+	readonly #silentPeers = new Map<NodeUuid, {readonly firstMs: number; readonly lastMs: number}>();
 	#batch: {readonly records: TurnRecord[]; readonly sent: Promise<void>} | undefined;
 
 	constructor(options: FollowerServiceOptions) {
@@ -136,17 +138,22 @@ export class FollowerService {
 		if (valid.size === 0) return [];
 		const [own, others] = await Promise.all([
 			this.hub.list(question),
-			this.#askPeers('/v1/peer/followers', {question}),
+			Promise.all(this.#options.listPeers().map(async peer => this.#listOfPeer(peer, question))),
 		]);
-		const all = [...own, ...others.flatMap(({followers}) => followers)].filter(({grant}) => valid.has(grant));
+		const all = [...own, ...others.flat()].filter(({grant}) => valid.has(grant));
 		const rank = ({goneMs, answer}: ListedFollower): number => goneMs ?? (answer === undefined ? -1 : -2);
 		return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map(each => [each.id, each])).values()];
 	};
 
 	/** See `KnownFollowers.mayBeFailingOver`. */
-	readonly mayBeFailingOver = (path: BytePath): boolean =>
-		this.#options.listSilencesMs().some(ms => ms < times.followerFailoverMs) &&
-		this.#options.listGrants().some(({read}) => intersectPaths([path], read).length > 0);
+	readonly mayBeFailingOver = (path: BytePath): boolean => {
+		const {listSilencesMs, listGrants, tasks} = this.#options;
+		const unansweredMs = [...this.#silentPeers.values()].map(({firstMs}) => tasks.clock.now() - firstMs);
+		return (
+			[...listSilencesMs(), ...unansweredMs].some(ms => ms < times.followerFailoverMs) &&
+			listGrants().some(({read}) => intersectPaths([path], read).length > 0)
+		);
+	};
 
 	/** Waits until the followers have only the present files at a path. Returns those that may have others. */
 	async listUnpurged(path: BytePath): Promise<readonly string[]> {
@@ -154,12 +161,15 @@ export class FollowerService {
 		const question = {id: randomUUID(), kind: 'files', path} as const;
 		let followers: readonly ListedFollower[] = [];
 		const haveAnswered = async (): Promise<boolean> => {
-			const isComplete = !this.mayBeFailingOver(path);
+			const wasComplete = !this.mayBeFailingOver(path);
 			followers = await this.list(question);
+			const isComplete = wasComplete && !this.mayBeFailingOver(path);
 			return (
 				isComplete && followers.every(({answer, goneMs, problem}) => (answer ?? goneMs ?? problem) !== null)
 			);
 		};
+		// The first request can reveal that a member has failed.
+		await this.list(question);
 		await pollUntil(haveAnswered, {
 			intervalMs: times.turnPollMs,
 			timeoutMs: times.turnLostMs + (this.mayBeFailingOver(path) ? times.followerFailoverMs : 0),
@@ -176,6 +186,20 @@ export class FollowerService {
 
 	#describeOwn(hook: string, patterns: readonly string[]): Omit<TurnRecord, 'state' | 'sequence'> {
 		return {node: this.#options.self, hook, readable: [''], scope: computeHookScope(patterns, [''])};
+	}
+
+	/** A member fails some seconds before it counts as down, so a request without a reply starts its followers' failover. */
+	async #listOfPeer(
+		peer: NodeUuid,
+		question: FollowerQuestion | undefined,
+	): Promise<readonly ListedFollower[]> {
+		const reply = await this.#ask(peer, '/v1/peer/followers', {question});
+		const [lastMs, before] = [this.#options.tasks.clock.now(), this.#silentPeers.get(peer)];
+		const isSameFailure = before !== undefined && lastMs - before.lastMs < times.followerFailoverMs;
+		if (reply === undefined)
+			this.#silentPeers.set(peer, {firstMs: isSameFailure ? before.firstMs : lastMs, lastMs});
+		else this.#silentPeers.delete(peer);
+		return reply?.followers ?? [];
 	}
 
 	/** Resolves with undefined if the member is down or too old. */
