@@ -87,7 +87,8 @@ export const restorePast = async (
 		source: files.directory,
 		proposed: plan.past,
 		current: original.scan,
-		times: 'files',
+		// A service may have loaded a later version, even of a file that is missing now.
+		times: 'none',
 		conflicts: 'skip',
 	});
 	const {changes} = proposal;

@@ -256,8 +256,8 @@ An archive is verified completely, and the current tree is saved to another
 archive, before anything changes. Files get their owner, mode, extended
 attributes and hard links.
 
-A missing file returns with its former mtime. A replaced file gets a newer one,
-so that services notice the change.
+Restored files get a new mtime, so that services notice the change. Only a
+missing file from an archive gets its former one.
 
 A restore is one change, and skips files that change meanwhile. Like \`apply\`, it
 waits for the hooks, and is rolled back unless they succeed.
