@@ -74,7 +74,7 @@ const checkFiles = async (t: ExecutionContext, host: Host, follower: HostProcess
 	await host.shell(`mkdir ${ROOT}/web/sub && echo plain >${ROOT}/web/sub/file`);
 	await waitForText(host, '/srv/a/web/sub/file', 'plain\n');
 	await host.shell('echo edited >/srv/a/web/sub/file');
-	await follower.waitForOutput(/reverting a local edit of "web\/sub\/file"/);
+	await follower.waitForOutput(/found a local edit of "web\/sub\/file"/);
 	await waitForText(host, '/srv/a/web/sub/file', 'plain\n');
 	await follower.waitForOutput(/moved the local version/);
 	t.is(

@@ -127,6 +127,8 @@ nativeTest(NEEDS, 'a follower restores its removed directory, and reports a full
 		t.is(await host.readFile(`${copy}/damage/sub/b`), '1\n');
 	}
 
+	t.is((await runHfsConfig(host, 'status', '--followers')).match(/^damage@/gm)!.length, 1);
+
 	await host.shell(`cat /dev/zero >/srv/small/filling 2>/dev/null; seq 9999 >${ROOT}/damage/a`);
 	await waitFor(async () => /"problem": "no space/.test(await host.readFile(`${copy}/.hekafs/status.json`)), {
 		what: 'the status file names the full disk',

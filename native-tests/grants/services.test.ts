@@ -146,6 +146,23 @@ nativeTest(
 		await checkLoaded();
 		await check('zones/test');
 
+		// BIND loads a local edit, and then the file that replaces it.
+		const zone = `${COPY}/site/zones/test`;
+		await host.shell(
+			`: >/run/site/loaded; sed -i s/2.103/2.199/ ${zone}; kill -HUP $(cat /run/site/named.pid)`,
+		);
+		await waitFor(async () => (await sides[1].readLoaded()) !== '', {
+			what: 'the hook runs after the reversal',
+		});
+		await checkLoaded();
+
+		// An older version returns in the place of a deleted file.
+		await take({zone: 8}, 'zones/test');
+		await member.run(['rm', `${ROOT}/site/zones/test`]);
+		await runHfsConfig(member, 'restore', 'site/zones/test@-2');
+		release = good;
+		await checkLoaded();
+
 		const readTimes = async (): Promise<number[]> =>
 			Promise.all([
 				member.shell(`stat -c %.9Y ${ROOT}/site/same/file`),

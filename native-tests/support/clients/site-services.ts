@@ -33,7 +33,7 @@ const RUN = '/run/site';
 const HOOK = `#!/bin/sh
 # hekafs-paths: site/**
 # hekafs-delay: 0
-[ -s ${RUN}/named.pid ] || exit 0
+[ -s ${RUN}/named.pid ] && [ -e "$HEKAFS_ROOT/site/zones/test" ] || exit 0
 kill -HUP $(cat ${RUN}/named.pid)
 wanted=$(awk '/^ns/ {print $3}' "$HEKAFS_ROOT/site/zones/test")
 for _ in $(seq 300); do

@@ -153,6 +153,11 @@ export class HookSchedule {
 			(this.#committed.has(path) ? this.#suspect : this.#committed).add(path);
 	}
 
+	/** Call before `recordScan`, with the paths that have had content that no scan has seen. */
+	recordReversal(paths: readonly BytePath[]): void {
+		for (const path of paths) this.#suspect.add(path);
+	}
+
 	/** Call before `recordScan` if the files have had a state that no scan has seen. A rewritten file then needs a run. */
 	recordGap(): void {
 		[this.#isChecked, this.#isRepetition] = [false, false];

@@ -202,6 +202,12 @@ export class HookService {
 		if (isAffected) this.#requestScan();
 	}
 
+	/** Makes the hooks of some paths run, because their services may have loaded a change that has been reverted. */
+	onReversal(paths: readonly BytePath[]): void {
+		for (const hook of this.all) hook.recordReversal(paths);
+		if (this.all.length > 0) this.#requestScan();
+	}
+
 	/** Schedules a scan if a change that the mirror has found may affect a hook. See `ScanOptions.onDifference`. */
 	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
 		if (this.all.length > 0 && (isSubtree || this.#matchesAnyHook(pathToBytes(path)))) this.#requestScan();

@@ -204,6 +204,11 @@ class Hook {
 		this.#configureTurn();
 	}
 
+	/** See `HookSchedule.recordReversal`. */
+	recordReversal(paths: readonly BytePath[]): void {
+		this.#schedule.recordReversal(paths.filter(path => this.#matches(decodePath(path))));
+	}
+
 	/** See `HookSchedule.recordGap`. */
 	recordGap(): void {
 		this.#schedule.recordGap();

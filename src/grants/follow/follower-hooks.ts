@@ -5,11 +5,12 @@ import {type HookResultsReply, HookService, type HookSource} from '../../deploy/
 import {type TurnPeers} from '../../deploy/hooks/hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {DirectoryReader, type TreeAccess} from '../../store/mirror/tree-reader.ts';
-import {joinPath} from '../../system/util/byte-path.ts';
+import {type BytePath, joinPath} from '../../system/util/byte-path.ts';
 import {type TaskRunner} from '../../system/util/tasks.ts';
 import {type GrantBody} from '../endpoints.ts';
 import {type HookQuestion} from '../follow-protocol.ts';
 import {type LocalTree} from './local-tree.ts';
+import {ReversalLimit} from './reversal-limit.ts';
 
 type HookList = GrantBody<'/v1/grant/report'>['hooks'];
 
@@ -41,6 +42,7 @@ const openTree = (tree: LocalTree): TreeAccess => {
 export class FollowerHooks {
 	readonly #service: HookService;
 	readonly #options: FollowerHooksOptions;
+	readonly #reversals = new ReversalLimit();
 	#watch: FolderWatch | undefined;
 	#listed: HookList = [];
 
@@ -94,6 +96,11 @@ export class FollowerHooks {
 			})),
 			...usable.map(({name, status: {state}}) => ({name, state})),
 		].slice(0, 64);
+	}
+
+	/** Call with the paths whose local edits were reverted. */
+	onReverted(paths: readonly BytePath[]): void {
+		this.#service.onReversal(this.#reversals.admit(paths, this.#options.tasks.clock.now()));
 	}
 
 	answer({id, path, run}: HookQuestion): HookResultsReply {

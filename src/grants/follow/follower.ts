@@ -27,6 +27,8 @@ export interface FollowOptions {
 	readonly client: Pick<GrantClient, 'connect'>;
 	/** As the client states it. */
 	readonly machine: string;
+	/** See `identifyFollower`. */
+	readonly instance: string;
 	readonly copy: LocalCopy;
 	readonly tasks: TaskRunner;
 	/** Whether to end after the first copy. */
@@ -80,7 +82,8 @@ export class Follower {
 
 	constructor(options: FollowOptions) {
 		this.#options = options;
-		this.#instance = options.copy.tree.meta.instance;
+		this.#instance = options.instance;
+		options.copy.onReverted = paths => this.#hooks?.onReverted(paths);
 		const atLeastEveryMs = (): number => (this.#questions.size > 0 ? ANSWER_POLL_MS : Infinity);
 		this.#reports = options.tasks.run(
 			'report to the member',

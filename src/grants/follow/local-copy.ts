@@ -3,7 +3,7 @@ import {type BatchEntry, type BatchItem} from '../../store/batch/format.ts';
 import {describeErrorInline, HekafsError} from '../../system/errors.ts';
 import {getSystemCode, ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath, isWithin, pathToBytes} from '../../system/util/byte-path.ts';
-import {isNoSpace, noSpaceError} from '../../system/util/replace-file.ts';
+import {isNoSpace} from '../../system/util/replace-file.ts';
 import {TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type FeedHeader} from '../follow-protocol.ts';
 import {EDITS_NAME} from './edit-store.ts';
@@ -61,6 +61,8 @@ export class LocalCopy {
 	readonly edited = new TaskEvent();
 	/** Fires when `LocalTree.isDetached` is found to be true. */
 	readonly detached = new TaskEvent();
+	/** Receives the paths whose local edits were reverted. */
+	onReverted: (paths: readonly BytePath[]) => void = () => undefined;
 	readonly #status: FollowerStatus;
 	readonly #log: (text: string) => void;
 	readonly #watcher: EditWatcher;
@@ -143,11 +145,14 @@ export class LocalCopy {
 			if (this.tree.isDetached) this.detached.emit();
 			else if (error instanceof LocalEditError) this.#noteEdits([error.path]);
 			if (this.tree.state === undefined) this.setStatus({release: null, isUpdating: false});
-			throw isNoSpace(error) ? noSpaceError(`the files in ${this.tree.directory}`, error) : error;
+			if (!isNoSpace(error)) throw error;
+			throw new HekafsError('HEKAFS_NO_SPACE', `no space for the release in ${this.tree.directory}`, {
+				cause: error,
+			});
 		} finally {
 			this.#phase = 'disconnected';
 			this.tree.abandon();
-			this.#reportKeptEdits();
+			this.#reportReversal();
 		}
 	}
 
@@ -172,7 +177,7 @@ export class LocalCopy {
 			this.#log(this.#status.problem);
 		}
 		this.tree.abandon();
-		this.#reportKeptEdits();
+		this.#reportReversal();
 	}
 
 	#begin({isFull}: FeedHeader): TreeUpdate | undefined {
@@ -193,8 +198,7 @@ export class LocalCopy {
 			this.revision++;
 			this.setStatus({isUpdating: true});
 		});
-		if (isFull === true) this.#removeAdded(this.tree.scan().added);
-		this.#reportKeptEdits();
+		this.#removeAdded(isFull === true ? this.tree.scan().added : [], update?.repaired);
 		this.#phase = 'current';
 		this.setStatus({release, isUpdating: false, contactAt: new Date().toISOString(), problem: null});
 		if (isFull === true) this.#watcher.check(this.tree.names);
@@ -218,21 +222,27 @@ export class LocalCopy {
 	}
 
 	#noteEdits(paths: readonly BytePath[]): void {
-		this.#log(`reverting a local edit of ${formatPaths(paths)}`);
+		this.#log(`found a local edit of ${formatPaths(paths)}, which the next contact reverts`);
 		this.setStatus({release: null, lastEdit: {at: new Date().toISOString(), paths: decodePaths(paths)}});
 	}
 
-	/** Added files leave the release intact, so they need no transfer, and those that must stay delay nothing. */
-	#removeAdded(added: readonly BytePath[]): void {
+	/**
+	 * Added files leave the release intact, so they need no transfer, and those that must stay delay nothing.
+	 * @param repaired As for `#reportReversal`.
+	 */
+	#removeAdded(added: readonly BytePath[], repaired?: readonly BytePath[]): void {
 		const left = added.filter(path => !this.tree.removeAdded(path) && !this.#unremovable.has(path));
 		for (const path of left) this.#unremovable.add(path);
 		if (left.length > 0)
 			this.#log(`ignoring ${formatPaths(left)}: not in the release, but this user cannot remove it`);
-		this.#reportKeptEdits();
+		this.#reportReversal(repaired);
 	}
 
-	#reportKeptEdits(): void {
+	/** @param repaired The paths that an update has restored. */
+	#reportReversal(repaired: readonly BytePath[] = []): void {
 		const kept = this.tree.edits.closeSet();
+		const reverted = new Set([...repaired, ...(kept?.paths ?? [])]);
+		if (reverted.size > 0) this.onReverted([...reverted]);
 		if (kept === undefined) return;
 		const copy = `${this.tree.directory}/${META_NAME}/${EDITS_NAME}/${kept.name}`;
 		this.#log(`moved the local version of ${formatPaths(kept.paths)} to ${copy}`);

@@ -31,6 +31,8 @@ const NAMES_FILE = 'names';
 
 /** Receives the entries of one batch. */
 export interface TreeUpdate {
+	/** See `StagedUpdate.repaired`. */
+	readonly repaired: readonly BytePath[];
 	/** See `StagedUpdate.add`. */
 	add(entry: BatchEntry, chunks: readonly Uint8Array[]): void;
 	/**
@@ -197,6 +199,7 @@ export class LocalTree implements Disposable {
 		fs.mkdirSync(staging, 0o700);
 		const staged = new StagedUpdate({...this.#placement, owners: this.#owners, isFull});
 		return {
+			repaired: staged.repaired,
 			add: (entry, chunks) => staged.add(entry, chunks),
 			commit: async (state, onDecided) => {
 				const changes = await staged.finish();

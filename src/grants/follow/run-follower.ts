@@ -60,7 +60,7 @@ const createClient = (credential: Credential, {meta}: LocalTree): GrantClient =>
 /** Follows into an open directory until the signal aborts, or the directory is detached. */
 const followInto = async (
 	tree: LocalTree,
-	options: FollowerSetup,
+	options: FollowerSetup & Pick<FollowOptions, 'instance'>,
 	signal: AbortSignal,
 ): Promise<string | null> => {
 	const {credential, allowsStale, log} = options;
@@ -87,7 +87,10 @@ const followInto = async (
 	} catch (error) {
 		if (allowsStale !== true || signal.aborted || getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
 		const release = copy.findCompleteRelease();
-		if (release === null) throw error;
+		if (release === null) {
+			log(`--allow-stale does not apply, because ${tree.directory} has no complete copy`);
+			throw error;
+		}
 		log(`keeping the earlier copy, which may be out of date: ${describeErrorInline(error)}`);
 		return release;
 	} finally {
@@ -103,9 +106,12 @@ const followInto = async (
  */
 export const runFollower = async (options: FollowerSetup, signal: AbortSignal): Promise<string | null> => {
 	const {directory, isOnce, log} = options;
+	/** Stays the same, so that the members do not list the follower twice. */
+	let instance: string | undefined;
 	for (let names: LocalTree['names'] = []; ;) {
 		using tree = openTree(directory, {names, log});
-		const release = await followInto(tree, options, signal);
+		instance ??= tree.meta.instance;
+		const release = await followInto(tree, {...options, instance}, signal);
 		if (isOnce || signal.aborted) return release;
 		log(`${directory} or its .hekafs was removed, so all files are fetched again`);
 		({names} = tree);

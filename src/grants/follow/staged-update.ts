@@ -59,6 +59,8 @@ export interface StagingOptions {
 
 /** The entries of one batch. The methods throw system errors. */
 export class StagedUpdate {
+	/** The paths that are staged only because they were edited or removed locally. */
+	readonly repaired: BytePath[] = [];
 	readonly #options: StagingOptions;
 	/** The owner of the files that this process creates. */
 	readonly #own: fs.Stats;
@@ -107,6 +109,8 @@ export class StagedUpdate {
 			if (!isSameState(manifest.entries.get(path), wanted)) this.#changes.set(path, {path, entry: live});
 			return;
 		}
+		if (!isSameState(live, wanted) && isSameState(manifest.entries.get(path), wanted))
+			this.repaired.push(path);
 		let mtimeMs = live?.mtimeMs ?? sourceMs;
 		if (live !== undefined && (isTouched || !hasSameContent(live, wanted)))
 			mtimeMs = chooseNewerTime(sourceMs, live.mtimeMs);

@@ -63,7 +63,10 @@ for (const [kind, [edit, kept, isComplete]] of Object.entries(EDITS))
 			edit(join(directory, 'web'));
 			await waitForEvent(follower.copy.edited);
 			t.is(follower.status['release'], null);
+			const reverted: unknown[] = [];
+			follower.copy.onReverted = paths => reverted.push(paths);
 			await follower.receive('1', SITE);
+			t.is(reverted.length, 1);
 			t.deepEqual([readTree(directory, ['web']), readKept(follower)], [SITE, kept]);
 		}
 		edit(join(directory, 'web'));
@@ -103,7 +106,10 @@ test('a follower moves an added file away without a transfer, but only while it 
 	});
 	t.deepEqual([follower.copy.version, readKept(follower)], ['1', ['web/sub/added first']]);
 	fs.writeFileSync(added, 'second');
+	const reverted: unknown[] = [];
+	follower.copy.onReverted = paths => reverted.push(paths);
 	await follower.receive('1', SITE, SITE);
+	t.deepEqual(reverted, [['web/sub/added']]);
 	t.deepEqual([readTree(directory, ['web']), readKept(follower)], [SITE, ['web/sub/added second']]);
 });
 
