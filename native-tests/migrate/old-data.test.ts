@@ -64,8 +64,14 @@ const assertRestores = async (t: ExecutionContext, host: Host, expected: StoredD
 		t.is(await host.readFile(`${ROOT}/contested`), 'lost\n');
 	}
 	await host.shell(`cd ${ROOT} && rm -r app gone links`);
+	const before = await describeTree(host);
 	await runHfsConfig(host, 'restore', BACKUP_FILE, '--yes');
-	t.is(await describeTree(host), expected.tree);
+	const after = await describeTree(host);
+	if (expected.quarantine.length === 0) return void t.is(after, expected.tree);
+	// The backup replaces the quarantined version, so that file gets a newer mtime.
+	const mtime = /(?<=^\.\/contested )\S+/m;
+	t.true(Number(mtime.exec(after)![0]) > Number(mtime.exec(before)![0]));
+	t.is(after.replace(mtime, ''), expected.tree.replace(mtime, ''));
 };
 
 const start = async (host: Host): Promise<void> => {
