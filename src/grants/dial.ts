@@ -13,9 +13,9 @@ export interface GatewayAddress {
 	readonly port: number;
 }
 
-type Target = ConnectionOptions & GatewayAddress;
+type DialTarget = ConnectionOptions & GatewayAddress;
 
-interface Route {
+interface DialRoute {
 	/** The proxy's host and port. */
 	readonly proxy?: string;
 	/** The socket to the member or the proxy. */
@@ -27,7 +27,7 @@ interface Route {
 const readVariable = (name: string): string =>
 	[process.env[name], process.env[name.toUpperCase()]].find(Boolean) ?? '';
 
-const chooseRoute = async (target: Target): Promise<() => Route> => {
+const chooseRoute = async (target: DialTarget): Promise<() => DialRoute> => {
 	const setting = readVariable('https_proxy');
 	if (setting !== '') {
 		// A follower's memory is limited.
@@ -51,7 +51,7 @@ const chooseRoute = async (target: Target): Promise<() => Route> => {
  *   there is one. As `parseProxy`.
  */
 export const dial = async (
-	target: Target,
+	target: DialTarget,
 	signal: AbortSignal,
 	onResolved: () => void,
 ): Promise<TLSSocket> => {

@@ -8,7 +8,7 @@ import {hasErrorCode} from '../../system/posix/errno.ts';
 import {type BytePath, joinPath} from '../../system/util/byte-path.ts';
 import {withFile} from '../../system/util/replace-file.ts';
 import {describeFile, isDirectory, listNames, type LocalEntry, locate, removeFiles} from './local-files.ts';
-import {type Manifest} from './manifest.ts';
+import {type LocalManifest} from './manifest.ts';
 import {META_NAME, type MetaDirectory} from './meta-directory.ts';
 
 const LINKED_TREE = 'tree';
@@ -56,7 +56,7 @@ export const convertDirectory = (
 	root: string,
 	meta: MetaDirectory,
 	names: readonly BytePath[],
-	manifest: Manifest,
+	manifest: LocalManifest,
 ): void => {
 	for (const name of listNames(meta.path)) if (name.startsWith('work-')) removeFiles(locate(meta.path, name));
 	if (fs.existsSync(`${meta.path}/${LINKED_TREE}`)) unlinkTree(root, meta.path, names);

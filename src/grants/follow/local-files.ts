@@ -22,7 +22,7 @@ export class LocalEditError extends HekafsError {
 }
 
 /** What a release says about a path. */
-export interface FileState {
+export interface LocalState {
 	/** The type and the permission bits. */
 	readonly mode: number;
 	readonly uid: number;
@@ -32,21 +32,21 @@ export interface FileState {
 }
 
 /** A state, and if it was seen on the disk, the attributes that spare reading the file again. */
-export interface LocalEntry extends FileState {
+export interface LocalEntry extends LocalState {
 	/** Changes when a file is replaced or written, but not when it is renamed. */
 	readonly identity?: string;
 	readonly ctimeMs?: number;
 	readonly mtimeMs?: number;
 }
 
-export const isDirectory = (entry: FileState | undefined): boolean =>
+export const isDirectory = (entry: LocalState | undefined): boolean =>
 	entry !== undefined && (entry.mode & S_IFMT) === S_IFDIR;
 
 /** Whether two entries have the same type and content. */
-export const hasSameContent = (a: FileState | undefined, b: FileState): boolean =>
+export const hasSameContent = (a: LocalState | undefined, b: LocalState): boolean =>
 	a?.content === b.content && (a.mode & S_IFMT) === (b.mode & S_IFMT);
 
-export const isSameState = (a: FileState | undefined, b: FileState): boolean =>
+export const isSameState = (a: LocalState | undefined, b: LocalState): boolean =>
 	a?.content === b.content && a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
 /** Returns the argument for a system call on a path below a directory. */

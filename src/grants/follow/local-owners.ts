@@ -2,10 +2,10 @@
 import {type BatchEntry} from '../../store/batch/format.ts';
 import {isNamespaceRootWith, readMappedIds} from '../../system/posix/capabilities.ts';
 import {S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
-import {type FileState} from './local-files.ts';
+import {type LocalState} from './local-files.ts';
 
 export type PresentEntry = Exclude<BatchEntry, {type: 'removal'}>;
-type Owner = Pick<FileState, 'uid' | 'gid'>;
+type LocalOwner = Pick<LocalState, 'uid' | 'gid'>;
 
 /** The owners that this process can give to files. */
 export class LocalOwners {
@@ -23,7 +23,7 @@ export class LocalOwners {
 	 * Returns the local type, mode and owner of an entry.
 	 * @param own The owner of a file that this process creates. In a set-group-ID volume it has the volume's group.
 	 */
-	translate(entry: PresentEntry, own: Owner): Omit<FileState, 'content'> {
+	translate(entry: PresentEntry, own: LocalOwner): Omit<LocalState, 'content'> {
 		const [uid, gid] = [this.#translateId('uid', entry, own), this.#translateId('gid', entry, own)];
 		if (entry.type === 'symlink') return {uid, gid, mode: S_IFLNK | 0o777};
 		// A follower without root could not change a directory that denies it access.
@@ -34,12 +34,12 @@ export class LocalOwners {
 	}
 
 	/** Whether this process can give an existing directory another owner and mode. */
-	canAdjust(present: Owner, wanted: Owner): boolean {
+	canAdjust(present: LocalOwner, wanted: LocalOwner): boolean {
 		if (this.areCopied) return this.#isMapped.uid(present.uid) && this.#isMapped.gid(present.gid);
 		return present.uid === wanted.uid && [present.gid, ...process.getgroups!()].includes(wanted.gid);
 	}
 
-	#translateId(kind: keyof Owner, entry: Owner, own: Owner): number {
+	#translateId(kind: keyof LocalOwner, entry: LocalOwner, own: LocalOwner): number {
 		if (!this.areCopied) return own[kind];
 		if (this.#isMapped[kind](entry[kind])) return entry[kind];
 		const warning = `this user namespace has no ${kind.toUpperCase()} ${entry[kind]}, so its files get ${own[kind]}`;

@@ -21,9 +21,9 @@ import {convertDirectory, removeLinkedTree} from './convert-directory.ts';
 import {EditStore} from './edit-store.ts';
 import {describeFile, isDirectory, isSameState, listNames, locate, removeFiles} from './local-files.ts';
 import {LocalOwners} from './local-owners.ts';
-import {Manifest, MANIFEST_FILE, type StateNames} from './manifest.ts';
+import {LocalManifest, MANIFEST_FILE, type StateNames} from './manifest.ts';
 import {META_NAME, MetaDirectory, refuseForeign} from './meta-directory.ts';
-import {placeChanges, type Placement, removePath} from './place-changes.ts';
+import {placeChanges, type PlacementContext, removePath} from './place-changes.ts';
 import {StagedUpdate} from './staged-update.ts';
 
 /** In META_NAME: the top-level names that belong to the follower, separated by slashes. */
@@ -71,8 +71,8 @@ export class LocalTree implements Disposable {
 	readonly directory: string;
 	readonly meta: MetaDirectory;
 	readonly edits: EditStore;
-	readonly #manifest: Manifest;
-	readonly #placement: Placement;
+	readonly #manifest: LocalManifest;
+	readonly #placement: PlacementContext;
 	readonly #owners: LocalOwners;
 	readonly #resources: DisposableStack;
 	#names: readonly BytePath[];
@@ -80,7 +80,7 @@ export class LocalTree implements Disposable {
 	/**
 	 * Creates or opens a follower's directory, and locks it. Call `finish` next.
 	 * @param directory An absolute path.
-	 * @throws HekafsError HEKAFS_REFUSED if it has foreign files; as `MetaDirectory` and `Manifest`.
+	 * @throws HekafsError HEKAFS_REFUSED if it has foreign files; as `MetaDirectory` and `LocalManifest`.
 	 */
 	constructor(directory: string, {names = [], log = () => undefined}: LocalTreeOptions = {}) {
 		this.directory = directory;
@@ -93,7 +93,7 @@ export class LocalTree implements Disposable {
 				refuseForeign(directory, name);
 		using resources = new DisposableStack();
 		this.meta = resources.use(new MetaDirectory(directory));
-		this.#manifest = resources.use(new Manifest(this.meta.path));
+		this.#manifest = resources.use(new LocalManifest(this.meta.path));
 		this.edits = new EditStore(this.meta.path);
 		this.#owners = new LocalOwners(log);
 		const staging = `${this.meta.path}/staging`;

@@ -59,7 +59,7 @@ const decodeUpdate = (line: string): Update | undefined => {
 };
 
 /** The methods block, and throw system errors. */
-export class Manifest implements Disposable {
+export class LocalManifest implements Disposable {
 	/** The state of the last decided update. Callers may replace an entry with one that has the same state. */
 	readonly entries = new Map<BytePath, LocalEntry>();
 	/** What unfinished updates are to replace or remove. These files are no local edits. */

@@ -12,7 +12,7 @@ import {type EditStore} from './edit-store.ts';
 import {
 	describeFile,
 	describeStats,
-	type FileState,
+	type LocalState,
 	getDirectoryOf,
 	hasSameContent,
 	isDirectory,
@@ -23,18 +23,18 @@ import {
 	resolvePath,
 	withDirectory,
 } from './local-files.ts';
-import {type Change, type Manifest} from './manifest.ts';
+import {type Change, type LocalManifest} from './manifest.ts';
 
-export interface Placement {
+export interface PlacementContext {
 	/** The follower's directory. */
 	readonly root: string;
 	readonly staging: string;
-	readonly manifest: Manifest;
+	readonly manifest: LocalManifest;
 	readonly edits: EditStore;
 }
 
 /** Whether the follower has written the content of a file, which is then no local edit. */
-const isFromCluster = ({manifest}: Placement, file: Buffer, path: BytePath): boolean => {
+const isFromCluster = ({manifest}: PlacementContext, file: Buffer, path: BytePath): boolean => {
 	const known = [...(manifest.former.get(path) ?? []), manifest.entries.get(path)].filter(
 		each => each !== undefined,
 	);
@@ -43,7 +43,7 @@ const isFromCluster = ({manifest}: Placement, file: Buffer, path: BytePath): boo
 };
 
 /** Removes a name, and keeps the local edits at and below it. @returns Whether the name is gone. */
-const clear = (placement: Placement, file: Buffer, path: BytePath): boolean =>
+const clear = (placement: PlacementContext, file: Buffer, path: BytePath): boolean =>
 	removeFiles(file, path, (leaf, leafPath) => {
 		if (isFromCluster(placement, leaf, leafPath)) fs.unlinkSync(leaf);
 		else placement.edits.keep(leaf, leafPath);
@@ -54,13 +54,13 @@ const clear = (placement: Placement, file: Buffer, path: BytePath): boolean =>
  * @returns False if something of another user remains.
  * @throws LocalEditError; the system error.
  */
-export const removePath = (placement: Placement, path: BytePath): boolean => {
+export const removePath = (placement: PlacementContext, path: BytePath): boolean => {
 	using live = resolvePath(placement.root, path);
 	return clear(placement, live.full, path);
 };
 
 /** Returns attributes that give nobody more access than either the present or the wanted ones. */
-const narrowAccess = (present: fs.Stats, wanted: FileState): Omit<FileState, 'content'> => {
+const narrowAccess = (present: fs.Stats, wanted: LocalState): Omit<LocalState, 'content'> => {
 	const common = present.mode & wanted.mode;
 	const groupMask = present.gid === wanted.gid ? 0o070 : (common & 0o007) << 3;
 	const uid = present.uid === wanted.uid ? wanted.uid : process.geteuid!();
@@ -71,7 +71,7 @@ const narrowAccess = (present: fs.Stats, wanted: FileState): Omit<FileState, 'co
 const adjustDirectory = (
 	root: string,
 	path: BytePath,
-	choose: (present: fs.Stats) => Omit<FileState, 'content'>,
+	choose: (present: fs.Stats) => Omit<LocalState, 'content'>,
 ): void => {
 	using live = resolvePath(root, path);
 	if (!isDirectory(describeFile(live.full))) throw new LocalEditError(path);
@@ -84,7 +84,7 @@ const adjustDirectory = (
 	});
 };
 
-const moveIntoPlace = (placement: Placement, {path, staged}: Change): void => {
+const moveIntoPlace = (placement: PlacementContext, {path, staged}: Change): void => {
 	const {root, staging, manifest} = placement;
 	const [source, entry] = [locate(staging, staged!), manifest.entries.get(path)!];
 	using live = resolvePath(root, path);
@@ -125,7 +125,7 @@ const explain = (error: unknown, root: string, path: BytePath): unknown => {
  * @param changes Those of `manifest.unfinished`.
  * @throws LocalEditError; HekafsError HEKAFS_REFUSED; the system error. The update is then made in part.
  */
-export const placeChanges = (placement: Placement, changes: readonly Change[]): void => {
+export const placeChanges = (placement: PlacementContext, changes: readonly Change[]): void => {
 	const {root, manifest} = placement;
 	const adjusted = changes.filter(({isAdjusted}) => isAdjusted);
 	const moved = changes.filter(({staged}) => staged !== undefined);

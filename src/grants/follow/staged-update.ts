@@ -18,7 +18,7 @@ import {
 	describeFile,
 	describeStats,
 	digestChunks,
-	type FileState,
+	type LocalState,
 	hasSameContent,
 	isDirectory,
 	isSameState,
@@ -27,7 +27,7 @@ import {
 	resolvePath,
 } from './local-files.ts';
 import {type LocalOwners, type PresentEntry} from './local-owners.ts';
-import {type Change, type Manifest} from './manifest.ts';
+import {type Change, type LocalManifest} from './manifest.ts';
 
 /** Up to this many files and directories are synced one by one, because syncfs(2) also waits for unrelated data. */
 const FSYNCS_MAX = 16;
@@ -51,7 +51,7 @@ export interface StagingOptions {
 	readonly root: string;
 	/** An empty directory that only this user can search. */
 	readonly staging: string;
-	readonly manifest: Manifest;
+	readonly manifest: LocalManifest;
 	readonly owners: LocalOwners;
 	/** Whether the batch has all entries, so that the others are removed. */
 	readonly isFull: boolean;
@@ -66,7 +66,7 @@ export class StagedUpdate {
 	readonly #own: fs.Stats;
 	/** A decided update must not find the staged names of a later one. */
 	readonly #prefix = randomUUID();
-	readonly #received = new Map<BytePath, FileState>();
+	readonly #received = new Map<BytePath, LocalState>();
 	readonly #removed = new Set<BytePath>();
 	readonly #changes = new Map<BytePath, Change>();
 	/** Where each directory of the batch is staged, by its path. */
@@ -138,7 +138,7 @@ export class StagedUpdate {
 	}
 
 	/** Returns what the batch so far leaves at a path. */
-	#findNext(path: BytePath): FileState | undefined {
+	#findNext(path: BytePath): LocalState | undefined {
 		const {manifest, isFull} = this.#options;
 		return (
 			this.#received.get(path) ?? (isFull || this.#removed.has(path) ? undefined : manifest.entries.get(path))
@@ -160,7 +160,7 @@ export class StagedUpdate {
 
 	#stage(
 		{path, type}: PresentEntry,
-		wanted: FileState,
+		wanted: LocalState,
 		{chunks, mtimeMs, isAdjusted}: {chunks: readonly Uint8Array[]; mtimeMs: number; isAdjusted: boolean},
 	): void {
 		const parent = this.#directories.get(getParentPath(path));
@@ -191,11 +191,11 @@ export class StagedUpdate {
 		this.#changes.set(path, {path, entry, staged: parent === undefined ? name : undefined});
 	}
 
-	#setAttributes(name: BytePath, wanted: FileState): LocalEntry {
+	#setAttributes(name: BytePath, wanted: LocalState): LocalEntry {
 		return withFile(locate(this.#options.staging, name), 'r', fd => this.#setAttributesAt(fd, wanted));
 	}
 
-	#setAttributesAt(fd: number, {mode, uid, gid, content}: FileState): LocalEntry {
+	#setAttributesAt(fd: number, {mode, uid, gid, content}: LocalState): LocalEntry {
 		if (this.#options.owners.areCopied) fs.fchownSync(fd, uid, gid);
 		fs.fchmodSync(fd, mode & 0o7777);
 		return describeStats(fs.fstatSync(fd), content);
