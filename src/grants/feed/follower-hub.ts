@@ -39,6 +39,8 @@ interface Stream {
 	sentMs: number;
 	/** See `ListedFollower.progress`. */
 	progress: number;
+	/** The IDs of the questions that wait for the feed. That time is not the follower's silence. */
+	readonly unsynced: Set<string>;
 	/** Those that have not been sent yet. */
 	questions: HookQuestion[];
 	needsHeartbeat: boolean;
@@ -134,6 +136,7 @@ export class FollowerHub {
 			chunks: [],
 			sentMs: this.#now(),
 			progress: 0,
+			unsynced: new Set(),
 			questions: [],
 			needsHeartbeat: true,
 			wake: () => undefined,
@@ -331,17 +334,24 @@ export class FollowerHub {
 	#ask(follower: KnownFollower, question: HookQuestion): void {
 		const {stream, answers} = follower;
 		if (stream === undefined) return;
-		if (answers.get(question.id)?.isComplete !== true) follower.silentSinceMs ??= this.#now();
-		if (answers.has(question.id)) return;
+		if (answers.has(question.id)) {
+			const isOwed = !stream.unsynced.has(question.id) && answers.get(question.id)?.isComplete !== true;
+			if (isOwed) follower.silentSinceMs ??= this.#now();
+			return;
+		}
+		stream.unsynced.add(question.id);
 		answers.set(question.id, undefined);
 		for (const id of [...answers.keys()].slice(0, -COMMITS_MAX)) answers.delete(id);
-		stream.feed.sync().then(
-			() => {
-				stream.questions = [...stream.questions, question].slice(-COMMITS_MAX);
-				stream.wake();
-			},
-			() => answers.delete(question.id),
-		);
+		stream.feed
+			.sync()
+			.finally(() => stream.unsynced.delete(question.id))
+			.then(
+				() => {
+					stream.questions = [...stream.questions, question].slice(-COMMITS_MAX);
+					stream.wake();
+				},
+				() => answers.delete(question.id),
+			);
 	}
 
 	#describe({id, name, grant, stream, report, silentSinceMs}: KnownFollower): ListedFollower {

@@ -26,6 +26,8 @@ interface Trouble {
 	readonly stallsAt?: number;
 	/** Whether the file changes again during each transfer. */
 	readonly isBusy?: boolean;
+	/** How long the member needs before it can read the deployed file. */
+	readonly memberDelayMs?: number;
 }
 
 const readWhole = async (reading: Promise<TreeEntry | null>): Promise<TreeEntry | null> => {
@@ -36,7 +38,7 @@ const readWhole = async (reading: Promise<TreeEntry | null>): Promise<TreeEntry 
 /** Deploys a file to a follower whose hook fails. Returns the follower's results. */
 const deploy = async (
 	t: ExecutionContext,
-	{stallsAt = Infinity, isBusy = false}: Trouble,
+	{stallsAt = Infinity, isBusy = false, memberDelayMs = 0}: Trouble,
 ): Promise<string[]> => {
 	const [root, clock, ending] = [makeScratch(t), new FakeClock(), new AbortController()];
 	const tasks = new TaskRunner(clock, () => undefined);
@@ -53,11 +55,16 @@ const deploy = async (
 		list: async (...args) => track(reader.list(...args)),
 		read: async (...args) => track(readWhole(reader.read(...args))),
 	};
+	let delayMs = 0;
 	const hub = new FollowerHub({
 		self: SELF,
 		source: {
 			mountpoint: '/etc/hekafs',
-			settle: async () => Promise.resolve({tree, unreported: []}),
+			async settle() {
+				if (delayMs > 0) await sleep(clock, delayMs);
+				delayMs = 0;
+				return {tree, unreported: []};
+			},
 			isBarred: async () => Promise.resolve(false),
 		},
 		tasks,
@@ -94,6 +101,7 @@ const deploy = async (
 	const results: string[] = [];
 	const run = async (): Promise<void> => {
 		await connected.promise;
+		delayMs = memberDelayMs;
 		change();
 		const hooks = {
 			getResults: () => ({isComplete: true, results: []}),
@@ -126,6 +134,10 @@ test('a deployment waits for a follower whose transfer makes progress, and repor
 
 test('a deployment does not wait for the later changes that a slow follower receives', async t => {
 	t.deepEqual(await deploy(t, {isBusy: true}), ['failed']);
+});
+
+test('a follower is not down while its member is slow to read the release', async t => {
+	t.deepEqual(await deploy(t, {memberDelayMs: 20_000}), ['failed']);
 });
 
 test('a follower whose transfer stalls is down', async t => {
