@@ -69,8 +69,11 @@ class Site {
 		this.#secret = secret;
 	}
 
-	/** Runs the pipeline, and checks its outcome. Returns its output. */
-	async deploy(quality: Quality): Promise<string> {
+	/**
+	 * Runs the pipeline, and checks its outcome. Returns its output.
+	 * @param member To try first.
+	 */
+	async deploy(quality: Quality, member?: Host): Promise<string> {
 		const release = buildRelease(++this.#count, quality);
 		const source = join(this.#runner.directory, HOME, 'source');
 		await rm(source, {recursive: true, force: true});
@@ -80,7 +83,12 @@ class Site {
 		}
 		const apply = ['apply', 'source', 'nginx', '--delete', '--yes', '--rollback-on-failure'];
 		const {exitCode, stdout, stderr} = await this.#runner.exec(['env', '-C', HOME, ...HFS_CONFIG, ...apply], {
-			env: {...CHECKED_HEAP, HEKAFS_GRANT: this.#secret, TMPDIR: HOME},
+			env: {
+				...CHECKED_HEAP,
+				HEKAFS_GRANT: this.#secret,
+				TMPDIR: HOME,
+				...(member && {HEKAFS_SERVERS: member.address}),
+			},
 		});
 		const output = stdout + stderr;
 		this.#t.is(exitCode, {good: 0, invalid: 6, broken: 1}[quality], `release ${this.#count}:\n${output}`);
@@ -203,7 +211,8 @@ nativeTest(
 			await site.waitUntilLive();
 		}
 
-		const [added] = await Promise.all([replaceServer(cluster, kept, replaced), site.deploy('good')]);
+		// A command that runs on the replaced server would end with that server's removal.
+		const [added] = await Promise.all([replaceServer(cluster, kept, replaced), site.deploy('good', kept)]);
 		await site.waitUntilLive();
 		await waitFor(
 			async () => /^web@h4 .* current$/m.test(await runHfsConfig(kept, 'status', '--followers')),
