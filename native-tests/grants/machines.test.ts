@@ -111,6 +111,10 @@ nativeTest(
 			[1, '', false],
 			[1, '', true],
 		]);
+		const mistyped = await host.exec(['unshare', '-n', ...follow('/srv/whole', '--once', '--allow-stale')], {
+			env: {https_proxy: 'htp://proxy:3128', no_proxy: '', NO_PROXY: ''},
+		});
+		t.is(mistyped.exitCode, 2, mistyped.stderr);
 	},
 );
 

@@ -1,5 +1,5 @@
 /** Assembles a follower, and runs it. */
-import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {describeErrorInline, getErrorCode, HekafsError, type HekafsErrorCode} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {sendDatagram} from '../../system/posix/sockets.ts';
 import {systemClock} from '../../system/util/coalescing-clock.ts';
@@ -12,6 +12,13 @@ import {LocalCopy} from './local-copy.ts';
 import {LocalTree, type LocalTreeOptions} from './local-tree.ts';
 
 const MEMBERS_FILE = 'members.json';
+/** These errors are no outage. Accepting a stale copy would hide them at every start. */
+const NEEDS_ADMIN: ReadonlyArray<HekafsErrorCode | undefined> = [
+	'HEKAFS_KEY_REVOKED',
+	'HEKAFS_UNAUTHENTICATED',
+	'HEKAFS_REFUSED',
+	'HEKAFS_USAGE',
+];
 
 /** The members as last learned. Those in the credential may all have been replaced since. */
 interface SavedMembers {
@@ -85,7 +92,7 @@ const followInto = async (
 		await follower.run(AbortSignal.any([signal, detached.signal]));
 		return copy.release;
 	} catch (error) {
-		if (allowsStale !== true || signal.aborted || getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
+		if (allowsStale !== true || signal.aborted || NEEDS_ADMIN.includes(getErrorCode(error))) throw error;
 		const release = copy.findCompleteRelease();
 		if (release === null) {
 			log(`--allow-stale does not apply, because ${tree.directory} has no complete copy`);
