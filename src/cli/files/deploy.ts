@@ -295,7 +295,9 @@ export const deploy = async (
 		const left = [...undo.left!, ...conflicts];
 		printLeft(context, {...undo, left});
 		interruption = new AbortController();
-		const outcome = note && (await waitForHooks(interruptible(), report, {id: note.id, path, timeoutMs}));
+		const outcome =
+			note &&
+			(await waitForHooks(interruptible(), report, {id: note.id, path, timeoutMs}, selectReports(flags)));
 		return {
 			...deployment,
 			rollback: {...NO_DEPLOYMENT, id: note?.id ?? null, ...outcome, left: left.map(displayPath)},
