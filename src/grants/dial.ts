@@ -1,9 +1,10 @@
 /** Opens a holder's TLS connection to a member, directly or through a proxy. */
 import {addAbortListener, once} from 'node:events';
 import {type Socket} from 'node:net';
-import {connect, type ConnectionOptions, type TLSSocket} from 'node:tls';
+import {connect, type TLSSocket} from 'node:tls';
 import {lookupName} from '../system/util/resolve-name.ts';
 import {startConnectTimer} from '../system/util/wait.ts';
+import {type DialTarget} from './proxy.ts';
 
 /** For one IP address. Allows for one lost SYN. */
 const CONNECT_TIMEOUT_MS = 2000;
@@ -12,8 +13,6 @@ export interface GatewayAddress {
 	readonly host: string;
 	readonly port: number;
 }
-
-type DialTarget = ConnectionOptions & GatewayAddress;
 
 interface DialRoute {
 	/** The proxy's host and port. */

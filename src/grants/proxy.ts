@@ -5,13 +5,14 @@ import {BlockList, isIP, type Socket} from 'node:net';
 import {type ConnectionOptions, TLSSocket} from 'node:tls';
 import {HekafsError} from '../system/errors.ts';
 
-type TunnelTarget = ConnectionOptions & {readonly host: string; readonly port: number};
+/** A member's address, with the options of the handshake. */
+export type DialTarget = ConnectionOptions & {readonly host: string; readonly port: number};
 
 /** The form of `NO_PROXY`'s entries: a name or an address, with an optional prefix length or port. */
 const ENTRY =
 	/^(?:\[(?<bracketed>.+)\]|(?<plain>[^:/]+|[^/]*:[^/]*:[^/]*))(?:\/(?<bits>\d+)|:(?<port>\d+))?$/;
 
-const matchesEntry = ({host, port}: TunnelTarget, entry: string): boolean => {
+const matchesEntry = ({host, port}: DialTarget, entry: string): boolean => {
 	const {bracketed, plain, bits, port: onlyPort} = ENTRY.exec(entry)?.groups ?? {};
 	const name = bracketed ?? plain;
 	if (name === undefined || Number(onlyPort ?? port) !== port) return false;
@@ -30,7 +31,7 @@ const matchesEntry = ({host, port}: TunnelTarget, entry: string): boolean => {
  * Whether `NO_PROXY` exempts a member. As for curl, a name includes its subdomains, and a subnet matches only addresses.
  * Node.js' own rules have neither, so they would send members to a proxy that other programs bypass.
  */
-export const bypassesProxy = (target: TunnelTarget, noProxy: string): boolean =>
+export const bypassesProxy = (target: DialTarget, noProxy: string): boolean =>
 	noProxy.split(/[\s,]+/).some(entry => matchesEntry(target, entry));
 
 /**
@@ -79,10 +80,7 @@ const explainFailure = (error: Error & {statusCode?: number}): Error => {
  * Starts a TLS connection through a proxy.
  * @returns The socket to the proxy, and the connection to the target once its handshake is complete.
  */
-export const openTunnel = (
-	proxy: URL,
-	target: TunnelTarget,
-): {socket: Socket; secured: Promise<TLSSocket>} => {
+export const openTunnel = (proxy: URL, target: DialTarget): {socket: Socket; secured: Promise<TLSSocket>} => {
 	const {promise: secured, resolve, reject} = Promise.withResolvers<TLSSocket>();
 	const agent = new Agent({proxyEnv: {HTTPS_PROXY: proxy.href}});
 	// Cast: an HTTPS agent returns its socket to the proxy.
