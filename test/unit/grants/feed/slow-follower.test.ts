@@ -61,7 +61,7 @@ const deploy = async (
 		source: {
 			mountpoint: '/etc/hekafs',
 			async settle() {
-				if (delayMs > 0) await sleep(clock, delayMs);
+				if (delayMs > 0) await sleep(clock, delayMs, ending.signal);
 				delayMs = 0;
 				return {tree, unreported: []};
 			},
