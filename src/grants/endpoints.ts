@@ -30,7 +30,7 @@ const instanceSchema = z.string().max(64);
 
 export const GRANT_ENDPOINTS = {
 	/** The first request of every connection. Streams a `SessionUpdate` per line, at once and after each change. */
-	'/v1/grant/session': {access: 'read', kind: 'stream', request: z.object({}), cost: 5},
+	'/v1/grant/session': {access: 'inspect', kind: 'stream', request: z.object({}), cost: 5},
 	/** Streams batches with a `FeedHeader`, starting from `FeedHeader.version`. Without `instance`, the follower is not listed. */
 	'/v1/grant/follow': {
 		access: 'read',
@@ -61,7 +61,7 @@ export const GRANT_ENDPOINTS = {
 		maxBodyBytes: 6144,
 	},
 	/** Runs a command of hfs_config; see deployer/protocol.ts. Only a grant that may deploy can make changes with it. */
-	'/v1/grant/command': {access: 'read', kind: 'duplex', cost: 40},
+	'/v1/grant/command': {access: 'inspect', kind: 'duplex', cost: 40},
 } as const satisfies Record<string, GrantEndpoint>;
 
 export type ByteStream = AsyncIterable<Uint8Array | string>;

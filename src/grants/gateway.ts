@@ -23,7 +23,7 @@ import {
 	type GrantHandlers,
 } from './endpoints.ts';
 import {discloseError, GatewayExchange, KeyError} from './exchange.ts';
-import {DisclosedError, type Grant} from './grant.ts';
+import {DisclosedError, type Grant, listGranted} from './grant.ts';
 import {
 	afterParsing,
 	GATEWAY_NAME,
@@ -268,7 +268,7 @@ export class Gateway implements GatewayPort {
 			request: object,
 			context: GrantContext,
 		) => unknown;
-		if (grant[endpoint.access].length === 0)
+		if (listGranted(grant, endpoint.access).length === 0)
 			throw new DisclosedError('HEKAFS_REFUSED', `the grant ${grant.name} may not ${endpoint.access}`);
 		const request =
 			endpoint.request === undefined

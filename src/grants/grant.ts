@@ -7,14 +7,35 @@ export interface Grant {
 	/** Unique, whereas the name of a revoked grant can be used again. */
 	readonly id: string;
 	readonly name: string;
-	/** Relative to the root, and never the root itself. Includes the directories of `deploy`. */
+	/**
+	 * The directories that the holder may follow, and whose private files it may read. Those of all three lists are
+	 * relative to the root, and never the root itself.
+	 */
 	readonly read: readonly BytePath[];
 	readonly deploy: readonly BytePath[];
+	/** The directories for which the holder may preview a deployment. */
+	readonly review: readonly BytePath[];
 	/** The owners that a deployer may set. A new file gets the first; if there is none, the owner of its directory. */
 	readonly owners: ReadonlyArray<{readonly uid: number; readonly gid: number}>;
 }
 
-export type Access = 'read' | 'deploy';
+/**
+ * The lists of a grant that give each kind of access. `inspect` covers names, attributes, the log and the contents that
+ * every user can read.
+ */
+const ACCESS_LISTS = {
+	read: ['read'],
+	deploy: ['deploy'],
+	review: ['deploy', 'review'],
+	inspect: ['read', 'deploy', 'review'],
+} as const;
+
+export type Access = keyof typeof ACCESS_LISTS;
+
+/** Returns the directories in which a grant has some access. */
+export const listGranted = (grant: Grant, access: Access): readonly BytePath[] => [
+	...new Set(ACCESS_LISTS[access].flatMap(list => grant[list])),
+];
 
 /** An error whose message and remedy the holder of a grant may see. Of any other error it learns only the code. */
 export class DisclosedError extends HekafsError {
@@ -34,7 +55,8 @@ export const isNormalPath = (path: string): boolean =>
 
 /** Whether a path is normal, and is one of the grant's directories or below one. See `confinePath`. */
 export const isGranted = (grant: Grant, access: Access, path: string): boolean =>
-	isNormalPath(path) && grant[access].some(directory => isWithin(assumeBytePath(path), directory));
+	isNormalPath(path) &&
+	ACCESS_LISTS[access].some(list => grant[list].some(directory => isWithin(assumeBytePath(path), directory)));
 
 const quotePath = (path: string): string => JSON.stringify(pathToBytes(assumeBytePath(path)).toString());
 
@@ -46,9 +68,10 @@ const quotePath = (path: string): string => JSON.stringify(pathToBytes(assumeByt
  */
 export const confinePath = (grant: Grant, access: Access, path: string): BytePath => {
 	if (isGranted(grant, access, path)) return assumeBytePath(path);
+	const verb = access === 'inspect' ? 'read' : access;
 	throw new DisclosedError(
 		'HEKAFS_REFUSED',
-		`the grant ${grant.name} may not ${access} ${quotePath(path.slice(0, PATH_MAX))}`,
-		{remedy: `It may ${access} ${grant[access].map(quotePath).join(', ') || 'nothing'}.`},
+		`the grant ${grant.name} may not ${verb} ${quotePath(path.slice(0, PATH_MAX))}`,
+		{remedy: `It may ${verb} ${listGranted(grant, access).map(quotePath).join(', ') || 'nothing'}.`},
 	);
 };

@@ -57,7 +57,7 @@ export const groupRecords = (records: ReadonlyMap<string, GrantRecord>): readonl
 			const {id, name, read, deploy, owners} = create;
 			const find = <Kind extends GrantRecord['kind']>(kind: Kind) =>
 				records.get(nameRecord({id, kind})) as RecordOf<Kind> | undefined;
-			const grant = {id, name, read: [...new Set([...read, ...deploy])], deploy, owners};
+			const grant = {id, name, read: [...new Set([...read, ...deploy])], deploy, review: [], owners};
 			return {grant, create, redeem: find('redeem'), revoke: find('revoke')};
 		});
 

@@ -65,7 +65,7 @@ export const currentDirectory = ({holder}: CommandContext): string | undefined =
 export const resolvePathArgument = async (
 	context: CommandContext,
 	given: string,
-	access: Access = 'read',
+	access: Access = 'inspect',
 ): Promise<string> => {
 	if (given === '')
 		throw new HekafsError('HEKAFS_USAGE', 'the path is empty', {
@@ -99,7 +99,7 @@ const openFile = (file: Buffer | string, parent?: Disposable): TreeFile => ({
 export const openTreeFile = ({holder}: CommandContext, mountpoint: string, given: string): TreeFile => {
 	if (holder === undefined) return openFile(path.join(mountpoint, toRootRelativePath(given, mountpoint)));
 	try {
-		const resolved = new ResolvedPath(mountpoint, pathToBytes(confineArgument(holder, 'read', given)));
+		const resolved = new ResolvedPath(mountpoint, pathToBytes(confineArgument(holder, 'inspect', given)));
 		return openFile(resolved.full, resolved);
 	} catch (error) {
 		if (hasErrorCode(error, 'ENOENT', 'ENOTDIR')) return openFile('');

@@ -8,7 +8,7 @@ import {WITHHELD} from '../../deploy/plan/validate-proposal.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
-import {type Access, confinePath, type Grant, isGranted} from '../grant.ts';
+import {type Access, confinePath, type Grant, isGranted, listGranted} from '../grant.ts';
 import {type CommandSetup} from './protocol.ts';
 
 type HolderScope = Pick<CommandSetup, 'grant' | 'mountpoint'>;
@@ -23,13 +23,13 @@ export const confineArgument = ({grant, mountpoint}: HolderScope, access: Access
 const allow = <T>(body: T): T => body;
 
 const allowRead = <T extends {readonly path: string}>(body: T, scope: HolderScope): T => {
-	confineArgument(scope, 'read', body.path);
+	confineArgument(scope, 'inspect', body.path);
 	return body;
 };
 
 const RULES: {readonly [P in OperationPath]?: (body: ControlBody<P>, scope: HolderScope) => ControlBody<P>} =
 	{
-		'/v1/log': (body, {grant}) => ({...body, within: grant.read}),
+		'/v1/log': (body, {grant}) => ({...body, within: listGranted(grant, 'inspect')}),
 		'/v1/history': allowRead,
 		'/v1/version': allowRead,
 		'/v1/past-tree': allowRead,

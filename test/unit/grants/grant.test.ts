@@ -16,6 +16,7 @@ const GRANT: Grant = {
 	name: 'web',
 	read: ['web', 'a/b'].map(assumeBytePath),
 	deploy: [assumeBytePath('a/b')],
+	review: [],
 	owners: [],
 };
 

@@ -21,7 +21,14 @@ import {testWith} from '../../../support/privileged.ts';
 const test = testWith('root');
 const {signal} = new AbortController();
 const APP = assumeBytePath('t/app');
-const GRANT: Grant = {id: '1', name: 'ci', read: [APP], deploy: [APP], owners: [{uid: 7, gid: 8}]};
+const GRANT: Grant = {
+	id: '1',
+	name: 'ci',
+	read: [APP],
+	deploy: [APP],
+	review: [],
+	owners: [{uid: 7, gid: 8}],
+};
 
 /** Runs a script in a new directory that has `src` and `root/t/app`, and returns that directory. */
 const prepare = (t: ExecutionContext, script: string): string => {

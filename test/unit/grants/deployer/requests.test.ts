@@ -9,7 +9,7 @@ import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {NODE_A} from '../../../support/http-node.ts';
 
 const [APP, SHARED] = [assumeBytePath('t/app'), assumeBytePath('shared')];
-const grant = {id: '1', name: 'ci', read: [APP, SHARED], deploy: [APP], owners: []};
+const grant = {id: '1', name: 'ci', read: [APP, SHARED], deploy: [APP], review: [], owners: []};
 const SCOPE = {grant, mountpoint: '/etc/hekafs'};
 
 test("a holder's command reaches no further endpoint of the control socket", t => {

@@ -30,7 +30,7 @@ import {
 import {REPORT} from '../../../support/http-node.ts';
 
 const makeContext = (read: readonly string[], signal: AbortSignal, machine: string) => {
-	const grant = {id: read.join(), name: 'g', read: toPaths(...read), deploy: [], owners: []};
+	const grant = {id: read.join(), name: 'g', read: toPaths(...read), deploy: [], review: [], owners: []};
 	return {grant, machine, address: '', signal};
 };
 

@@ -43,7 +43,7 @@ const deploy = async (
 	const [root, clock, ending] = [makeScratch(t), new FakeClock(), new AbortController()];
 	const tasks = new TaskRunner(clock, () => undefined);
 	t.teardown(async () => (ending.abort(), tasks.stop()));
-	const grant = {id: 'g', name: 'g', read: toPaths('web'), deploy: [], owners: []};
+	const grant = {id: 'g', name: 'g', read: toPaths('web'), deploy: [], review: [], owners: []};
 	const context = {grant, machine: 'm', address: '', signal: ending.signal};
 	const reader = new DirectoryReader(root);
 	const reads = new Set<Promise<unknown>>();
