@@ -10,8 +10,11 @@ import {type Access, type Grant} from './grant.ts';
 
 /** A POST. */
 export interface GrantEndpoint {
-	/** The grant must have a directory with this access. The handler checks each path with `confinePath`. */
-	readonly access: Access;
+	/**
+	 * The grant must have a directory with this access: `read` to follow, and `inspect`, which every grant has, otherwise.
+	 * The handler checks each path with `confinePath`.
+	 */
+	readonly access: Extract<Access, 'read' | 'inspect'>;
 	/**
 	 * By default the request and the reply are JSON objects. `stream`: the reply is a stream of bytes, without a deadline.
 	 * `duplex`: so is the request, whose size the handler must limit.

@@ -269,7 +269,9 @@ export class Gateway implements GatewayPort {
 			context: GrantContext,
 		) => unknown;
 		if (listGranted(grant, endpoint.access).length === 0)
-			throw new DisclosedError('HEKAFS_REFUSED', `the grant ${grant.name} may not ${endpoint.access}`);
+			throw new DisclosedError('HEKAFS_REFUSED', `the grant ${grant.name} may not follow a directory`, {
+				remedy: 'A follower gets private files too, so it needs a grant that was created with --read.',
+			});
 		const request =
 			endpoint.request === undefined
 				? exchange.readBody(async bytes => {

@@ -4,8 +4,9 @@
  */
 import * as z from 'zod';
 import {grantSpecSchema} from '../cluster/api/grants-protocol.ts';
-import {formatSchema, nodeUuidSchema, type Parsed, timeSchema} from '../membership/schema.ts';
+import {formatSchema, nodeUuidSchema, type Parsed, timeSchema, UNKNOWN_FORMAT} from '../membership/schema.ts';
 import {displayPath, type GrantLine} from '../store/journal/log.ts';
+import {isWithin} from '../system/util/byte-path.ts';
 import {type Grant, isNormalPath} from './grant.ts';
 
 const common = {
@@ -20,19 +21,31 @@ export const grantRecordSchema = z.discriminatedUnion('kind', [
 		.object({
 			...common,
 			...grantSpecSchema.shape,
+			/** In format 1, `deploy` implies `read`. See `chooseFormat`. */
+			format: z.literal([1, 2], {error: UNKNOWN_FORMAT}),
 			kind: z.literal('create'),
 			author: z.string(),
 			/** SHA-256 of the token's secret. */
 			tokenHash: z.string(),
 			expiresAt: timeSchema,
 		})
-		.refine(({read, deploy}) => [...read, ...deploy].every(isNormalPath), 'invalid directory'),
+		.refine(
+			({read, deploy, review}) => [...read, ...deploy, ...review].every(isNormalPath),
+			'invalid directory',
+		),
 	/** The author is the holder's machine and IP address. */
 	z.object({...common, kind: z.literal('redeem'), author: z.string(), fingerprint: z.string()}),
 	z.object({...common, kind: z.literal('revoke'), author: z.string()}),
 ]);
 export type GrantRecord = Parsed<typeof grantRecordSchema>;
 type RecordOf<Kind> = Extract<GrantRecord, {kind: Kind}>;
+
+/**
+ * Returns the oldest format that states a grant's rights exactly. Version 0.6.0 ignores unknown fields, and serves no grant
+ * in format 2.
+ */
+export const chooseFormat = ({read, deploy, review}: Parsed<typeof grantSpecSchema>): 1 | 2 =>
+	review.length === 0 && deploy.every(path => read.some(directory => isWithin(path, directory))) ? 1 : 2;
 
 /** Matches the result of `nameRecord`. */
 export const RECORD_NAME = /^([0-9a-f]{16})\.(create|redeem|revoke)$/;
@@ -54,10 +67,11 @@ export const groupRecords = (records: ReadonlyMap<string, GrantRecord>): readonl
 		.filter(record => record.kind === 'create')
 		.toSorted((a, b) => a.at.localeCompare(b.at))
 		.map(create => {
-			const {id, name, read, deploy, owners} = create;
+			const {id, name, deploy, review, owners} = create;
 			const find = <Kind extends GrantRecord['kind']>(kind: Kind) =>
 				records.get(nameRecord({id, kind})) as RecordOf<Kind> | undefined;
-			const grant = {id, name, read: [...new Set([...read, ...deploy])], deploy, review: [], owners};
+			const read = [...new Set([...create.read, ...(create.format === 1 ? deploy : [])])];
+			const grant = {id, name, read, deploy, review, owners};
 			return {grant, create, redeem: find('redeem'), revoke: find('revoke')};
 		});
 
@@ -71,17 +85,28 @@ export const getGrantState = (
 	return nowMs < Date.parse(create.expiresAt) ? 'pending' : 'expired';
 };
 
+/** Describes a grant for `grant list` and the audit log. */
+export const describeGrant = ({grant: {id, name, read, deploy, review}}: GrantEntry): GrantLine['grant'] => ({
+	id,
+	name,
+	read: read.map(displayPath),
+	deploy: deploy.map(displayPath),
+	review: review.map(displayPath),
+});
+
 /** Converts grants to lines of the audit log, oldest first. */
 export const toAuditLines = (entries: readonly GrantEntry[]): readonly GrantLine[] =>
 	entries
-		.flatMap(({grant: {id, name, read, deploy}, create, redeem, revoke}) =>
-			[create, redeem ?? [], revoke ?? []].flat().map(({kind, node, at, author}): GrantLine => ({
-				kind: 'grant',
-				node,
-				timeMs: Date.parse(at),
-				operation: kind,
-				author,
-				grant: {id, name, read: read.map(displayPath), deploy: deploy.map(displayPath)},
-			})),
+		.flatMap(entry =>
+			[entry.create, entry.redeem ?? [], entry.revoke ?? []]
+				.flat()
+				.map(({kind, node, at, author}): GrantLine => ({
+					kind: 'grant',
+					node,
+					timeMs: Date.parse(at),
+					operation: kind,
+					author,
+					grant: describeGrant(entry),
+				})),
 		)
 		.toSorted((a, b) => a.timeMs - b.timeMs);

@@ -14,7 +14,7 @@ import {KeyError} from './exchange.ts';
 import {type Applicant} from './gateway.ts';
 import {isNormalPath} from './grant.ts';
 import {type MemberContact, type SessionUpdate} from './protocol.ts';
-import {getGrantState, type GrantEntry} from './records.ts';
+import {chooseFormat, describeGrant, getGrantState, type GrantEntry} from './records.ts';
 import {CURRENT_FOR_MS, type GrantRegistry} from './registry.ts';
 
 /** A terminal accepts lines of up to 4 KiB. */
@@ -51,11 +51,11 @@ export class GrantService implements Service<'grants'> {
 
 	/** @throws HekafsError HEKAFS_USAGE for an invalid directory; HEKAFS_REFUSED if the name is taken. */
 	async create(
-		{ttlMs, ...spec}: ControlRequest<'/v1/grant-create'>,
+		{grant: spec, author, ttlMs}: ControlRequest<'/v1/grant-create'>,
 		{line}: ControlContext,
 	): Promise<ControlResult> {
 		const {registry, mountpoint} = this.#options;
-		const directories = [...spec.read, ...spec.deploy];
+		const directories = [...spec.read, ...spec.deploy, ...spec.review];
 		const invalid = directories.find(path => !isNormalPath(path) || /^\.(hekafs|meta)(\/|$)/.test(path));
 		if (invalid !== undefined || directories.length === 0)
 			throw new HekafsError('HEKAFS_USAGE', `cannot grant access to ${displayPath(invalid ?? '')}`, {
@@ -71,7 +71,9 @@ export class GrantService implements Service<'grants'> {
 		await registry.add({
 			...this.#stamp(id),
 			kind: 'create',
+			format: chooseFormat(spec),
 			...spec,
+			author,
 			tokenHash: hashSecret(secret),
 			expiresAt,
 		});
@@ -139,18 +141,15 @@ export class GrantService implements Service<'grants'> {
 	async list({line}: ControlContext): Promise<ControlResult> {
 		const [own, {answers}] = await Promise.all([this.#syncIfPossible(), this.#askPeers()]);
 		for (const entry of this.#options.registry.entries) {
-			const {id, name, read, deploy, owners} = entry.grant;
+			const {id, owners} = entry.grant;
 			const contacts = [own, ...answers].flatMap(all => all[id] ?? []);
 			const latest = contacts
 				.toSorted((a, b) => a.connections - b.connections || a.at.localeCompare(b.at))
 				.at(-1);
 			const connections = contacts.reduce((sum, each) => sum + each.connections, 0);
 			const row: GrantRow = {
-				id,
-				name,
+				...describeGrant(entry),
 				state: getGrantState(entry, Date.now()),
-				read: read.map(displayPath),
-				deploy: deploy.map(displayPath),
 				owners,
 				createdAt: entry.create.at,
 				lastContact: latest === undefined ? null : {...latest, connections},

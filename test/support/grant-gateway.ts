@@ -21,6 +21,7 @@ export interface GrantSpec {
 	readonly name?: string;
 	readonly read?: readonly string[];
 	readonly deploy?: readonly string[];
+	readonly review?: readonly string[];
 	readonly owners?: Grant['owners'];
 	readonly ttlMs?: number;
 }
@@ -112,10 +113,21 @@ export const startGateway = async (
 		));
 	t.teardown(stop);
 	const createToken = async (spec: GrantSpec): Promise<GrantToken> => {
-		const {name = `g${registry.entries.length}`, read = [], deploy = [], owners = [], ttlMs = 60_000} = spec;
-		const paths = {read: read.map(assumeBytePath), deploy: deploy.map(assumeBytePath)};
+		const {
+			name = `g${registry.entries.length}`,
+			read = [],
+			deploy = [],
+			review = [],
+			owners = [],
+			ttlMs = 60_000,
+		} = spec;
+		const paths = {
+			read: read.map(assumeBytePath),
+			deploy: deploy.map(assumeBytePath),
+			review: review.map(assumeBytePath),
+		};
 		const [issued] = await collectLines<{token: string}>(async context =>
-			service.create({name, ...paths, owners, ttlMs, author: 'root@alpha'}, context),
+			service.create({grant: {name, ...paths, owners}, ttlMs, author: 'root@alpha'}, context),
 		);
 		return parseGrantToken(issued!.token);
 	};

@@ -52,7 +52,14 @@ const lineSchema = z.object({
 	fingerprint: z.string().optional(),
 	validator: z.string().optional(),
 	author: z.string().optional(),
-	grant: z.object({name: z.string(), read: z.array(z.string()), deploy: z.array(z.string())}).optional(),
+	grant: z
+		.object({
+			name: z.string(),
+			read: z.array(z.string()),
+			deploy: z.array(z.string()),
+			review: z.array(z.string()).default([]),
+		})
+		.optional(),
 });
 
 /**
@@ -94,9 +101,11 @@ const describeLogLine = (json: string, nodeName: (uuid: string) => string): stri
 	if (kind === 'member')
 		return `${prefix} -- ${entry.operation ?? '?'} ${entry.name ?? '?'}, key ${entry.fingerprint?.slice(0, 16) ?? '?'}`;
 	if (kind === 'grant') {
-		const {name, read, deploy} = entry.grant!;
-		const access = `: read ${read.join(', ')}${deploy.length > 0 ? `; deploy ${deploy.join(', ')}` : ''}`;
-		return `${prefix} -- ${entry.operation!} grant ${name} by ${entry.author!}${entry.operation === 'create' ? access : ''}`;
+		const {name, ...lists} = entry.grant!;
+		const terms = Object.entries(lists).flatMap(([list, paths]) =>
+			paths.length > 0 ? [`${list} ${paths.join(', ')}`] : [],
+		);
+		return `${prefix} -- ${entry.operation!} grant ${name} by ${entry.author!}${entry.operation === 'create' ? `: ${terms.join('; ')}` : ''}`;
 	}
 	if (transaction !== undefined) {
 		const {id, verb, author, message, changes} = transaction;

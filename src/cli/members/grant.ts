@@ -80,6 +80,7 @@ const resolveDirectory = async (
 interface CreateOptions {
 	readonly read?: readonly string[];
 	readonly deploy?: readonly string[];
+	readonly review?: readonly string[];
 	readonly owner?: readonly string[];
 	readonly ttl: string;
 }
@@ -89,8 +90,17 @@ const registerCreate: RegisterCommand = (group, context) => {
 		.command('create')
 		.description('Create a grant, and print its single-use token')
 		.argument('<name>', 'the name in lists and in the audit log')
-		.option('--read <dir>', 'a directory that the holder may read; repeatable', collect)
-		.option('--deploy <dir>', 'a directory that the holder may read and change; repeatable', collect)
+		.option(
+			'--read <dir>',
+			'a directory that the holder may read and follow, with its private files; repeatable',
+			collect,
+		)
+		.option('--deploy <dir>', 'a directory that the holder may review and change; repeatable', collect)
+		.option(
+			'--review <dir>',
+			'a directory that the holder may inspect and plan for, without its private contents; repeatable',
+			collect,
+		)
 		.option(
 			'--owner <user:group>',
 			'an owner that the holder may set; repeatable, and the first is the default',
@@ -102,19 +112,25 @@ const registerCreate: RegisterCommand = (group, context) => {
 			'\nExample: let a web server read one directory\n  hfs_config grant create web --read nginx | ssh web1 hfs_config grant redeem --out web.grant',
 		)
 		.action(
-			context.wrapAction(async (name: string, {read = [], deploy = [], owner = [], ttl}: CreateOptions) => {
-				if (read.length + deploy.length === 0)
-					throw new HekafsError('HEKAFS_USAGE', 'specify a directory with --read or --deploy');
+			context.wrapAction(async (name: string, options: CreateOptions) => {
+				const {read = [], deploy = [], review = [], owner = [], ttl} = options;
+				if (read.length + deploy.length + review.length === 0)
+					throw new HekafsError('HEKAFS_USAGE', 'specify a directory with --read, --deploy or --review');
 				if (owner.length > 0 && deploy.length === 0)
 					throw new HekafsError('HEKAFS_USAGE', '--owner requires --deploy');
-				const request = {name: requireName(name), owners: owner.map(parseOwner), ttlMs: parseTtl(ttl)};
+				const terms = {name: requireName(name), owners: owner.map(parseOwner)};
+				const ttlMs = parseTtl(ttl);
 				const {mountpoint} = (await fetchStatus(context)).report;
 				const resolve = async (given: string): Promise<string> =>
 					resolveDirectory(context, mountpoint, given);
 				const [issued] = (await fetchLines(context, '/v1/grant-create', {
-					...request,
-					read: await Promise.all(read.map(resolve)),
-					deploy: await Promise.all(deploy.map(resolve)),
+					grant: {
+						...terms,
+						read: await Promise.all(read.map(resolve)),
+						deploy: await Promise.all(deploy.map(resolve)),
+						review: await Promise.all(review.map(resolve)),
+					},
+					ttlMs,
 					author: describeAuthor(),
 				})) as [{token: string; expiresAt: string}];
 				printResult(context, issued, `${issued.token}\n`);
@@ -204,14 +220,13 @@ const registerList: RegisterCommand = (group, context) => {
 				const rows = (await fetchLines(context, '/v1/grant-list', {})) as readonly GrantRow[];
 				const grants = rows.filter(({state}) => all === true || state === 'active' || state === 'pending');
 				const paint = createPainter(context.terminal.outColours);
-				const titles = ['GRANT', 'STATE', 'READ', 'DEPLOY', 'OWNERS', 'LAST CONTACT'];
+				const titles = ['GRANT', 'STATE', 'READ', 'DEPLOY', 'REVIEW', 'OWNERS', 'LAST CONTACT'];
 				const table = renderRows([
 					titles.map(text => ({text, paint: (t: string) => paint('bold', t)})),
 					...grants.map(row => [
 						row.name,
 						row.state,
-						row.read.join(','),
-						row.deploy.join(',') || '-',
+						...[row.read, row.deploy, row.review].map(paths => paths.join(',') || '-'),
 						row.owners.map(({uid, gid}) => `${uid}:${gid}`).join(',') || '-',
 						describeContact(row),
 					]),
@@ -240,7 +255,7 @@ const registerRevoke: RegisterCommand = (group, context) => {
 export const registerGrant: RegisterCommand = (program, context) => {
 	const group = program
 		.command('grant')
-		.description('Let a machine that is not a member read or deploy some directories')
+		.description('Let a machine that is not a member read, deploy or review some directories')
 		.helpCommand(false);
 	for (const register of [registerCreate, registerRedeem, registerList, registerRevoke])
 		register(group, context);

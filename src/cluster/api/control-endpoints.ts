@@ -214,10 +214,10 @@ export const CONTROL_ENDPOINTS = {
 	/** `abandon` gives up another filesystem that this node uses, even if it has data. */
 	'/v1/join': {handler: 'trust.join', request: z.object({token: nonEmpty, abandon: flag})},
 	'/v1/remove': {handler: 'trust.remove', request: z.object({node, keepsFiles: flag})},
-	/** Sends one line, as `/v1/token` does. */
+	/** Sends one line, as `/v1/token` does. `grant` is nested so that 0.6.0, which would grant more, rejects the request. */
 	'/v1/grant-create': {
 		handler: 'grants.create',
-		request: grantSpecSchema.extend({author: text, ttlMs: z.int().min(1).max(MAX_TOKEN_TTL_MS)}),
+		request: z.object({grant: grantSpecSchema, author: text, ttlMs: z.int().min(1).max(MAX_TOKEN_TTL_MS)}),
 	},
 	/** Sends one line for each `GrantRow`. */
 	'/v1/grant-list': {handler: 'grants.list'},

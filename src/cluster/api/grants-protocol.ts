@@ -12,11 +12,12 @@ const id = z.int().min(0).max(0xffff_fffe);
 /** Relative to the root, with one character per byte. */
 const directories = z.array(z.string().transform(assumeBytePath)).max(MAX_GRANT_ITEMS).readonly();
 
-/** See `Grant`. Here `read` need not include `deploy`. */
+/** See `Grant`. */
 export const grantSpecSchema = z.object({
 	name: z.string().regex(GRANT_NAME),
 	read: directories,
 	deploy: directories,
+	review: directories.default([]),
 	owners: z
 		.array(z.object({uid: id, gid: id}))
 		.max(MAX_GRANT_ITEMS)
@@ -43,6 +44,7 @@ export interface GrantRow {
 	readonly state: 'pending' | 'active' | 'expired' | 'revoked';
 	readonly read: readonly string[];
 	readonly deploy: readonly string[];
+	readonly review: readonly string[];
 	readonly owners: Parsed<typeof grantSpecSchema>['owners'];
 	readonly createdAt: string;
 	/** As far as the members that have responded know. */

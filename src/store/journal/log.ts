@@ -49,6 +49,7 @@ export interface GrantLine {
 		readonly name: string;
 		readonly read: readonly string[];
 		readonly deploy: readonly string[];
+		readonly review: readonly string[];
 	};
 }
 

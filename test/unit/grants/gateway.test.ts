@@ -57,7 +57,7 @@ test('a token yields one credential, whose session shows its grant', async t => 
 	t.is(credentials.length, 1);
 	await t.throwsAsync(redeemToken(token, [], NEVER), {message: /already used/});
 	const session = await connect(t, {...credentials[0]!, members: [member.getContact()]});
-	t.like(session, {mountpoint: '/etc/hekafs', grant: {name: 'web', read: ['a', 'b/c'], deploy: ['b/c']}});
+	t.like(session, {mountpoint: '/etc/hekafs', grant: {name: 'web', read: ['a'], deploy: ['b/c']}});
 	t.like(await member.list(), [{state: 'active', lastContact: {machine: 'web1', connections: 1}}]);
 	const stored = readdirSync(join(member.volume, '.hekafs/grants'));
 	for (const name of stored)
