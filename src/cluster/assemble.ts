@@ -3,7 +3,7 @@ import {type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 import {type RepairParts, type RepairDependencies} from '../repair/assemble.ts';
 import {describeError} from '../system/errors.ts';
-import {DaemonControl, type MemberLog, type Reloader} from './api/control-handlers.ts';
+import {DaemonControl, type MemberLog, type ReadLog, type Reloader} from './api/control-handlers.ts';
 import {PageSource} from './api/page/source.ts';
 import {handleInspectRequest} from '../heal/reconfigure/inspect-bricks.ts';
 import {PeerClient} from './api/peer-client.ts';
@@ -39,7 +39,7 @@ export interface ClusterDependencies extends Omit<
 	readonly machine: MachineService;
 	readonly repair: RepairParts;
 	readonly reloader: Reloader;
-	readonly grantLog: MemberLog;
+	readonly grantLog: MemberLog & ReadLog;
 	/** Call it only after the assembly. */
 	readonly getFollowers: () => Required<Pick<TurnPeers, 'relay'>> & KnownFollowers;
 	/** Returns undefined until the overlay is mounted. */
@@ -140,6 +140,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		members: () => discovery.members(),
 		volfile: set => gluster.volfile(set),
 		memberLogs: [createMemberLog(keys), dependencies.grantLog],
+		readLog: dependencies.grantLog,
 	});
 	const followers: KnownFollowers = {
 		list: async question => dependencies.getFollowers().list(question),

@@ -24,7 +24,7 @@ import {Controller} from '../heal/controller.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
 import {systemClock} from '../system/util/coalescing-clock.ts';
-import {type MemberLog, type Reloader} from '../cluster/api/control-handlers.ts';
+import {type MemberLog, type ReadLog, type Reloader} from '../cluster/api/control-handlers.ts';
 import {PeerClient, createPeerPort as peerPortOf} from '../cluster/api/peer-client.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
 import {listSocketDescriptors} from '../system/posix/tcp-sockets.ts';
@@ -156,9 +156,10 @@ export class Components {
 			...lower,
 			purgeFollowers: async path => this.grants.followers.listUnpurged(path),
 		});
-		const grantLog: MemberLog = {
+		const grantLog: MemberLog & ReadLog = {
 			lines: () => this.grants.auditLog.lines(),
 			follow: onLine => this.grants.auditLog.follow(onLine),
+			openCursor: () => this.grants.reads.openCursor(),
 		};
 		const upper = {
 			...lower,

@@ -5,6 +5,7 @@ import {type ClusterDependencies, type ClusterParts} from '../cluster/assemble.t
 import {isLocalOnly} from '../membership/address.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {type GrantLine} from '../store/journal/log.ts';
+import {bindBackingCalls} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';
 import {times} from '../system/times.ts';
 import {unrefClock} from '../system/util/wait.ts';
@@ -13,6 +14,7 @@ import {type GrantHandlers} from './endpoints.ts';
 import {createFeedSource, hasQuorum} from './feed/feed-source.ts';
 import {FollowerService} from './feed/follower-service.ts';
 import {Gateway} from './gateway.ts';
+import {PrivateReads} from './private-reads.ts';
 import {type MemberContact} from './protocol.ts';
 import {toAuditLines} from './records.ts';
 import {GrantRegistry, POLL_MS} from './registry.ts';
@@ -72,10 +74,18 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 		getGateState: () => gate.view().state,
 		log,
 	});
+	const reads = new PrivateReads({
+		self: node.self,
+		tasks: node.tasks,
+		getFiles: () =>
+			node.current && bindBackingCalls(node.current.backingFor('grants'), () => times.unresponsiveGraceMs),
+		openForWriting: async () => registry.openForWriting(),
+	});
 	const service: GrantService = new GrantService({
 		self: node.self,
 		mountpoint: settings.mountpoint,
 		registry,
+		reads,
 		listMembers: () => listMembers(dependencies),
 		listContacts: () => gateway.listContacts(),
 		askPeer: async peer => client.sendOnce(peer, '/v1/peer/grants', {}, times.lostHostMs),
@@ -88,6 +98,7 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 		hooks: cluster.plugins.hooks,
 		hasQuorum: () => hasQuorum(node),
 		listGrants: () => registry.grants,
+		recordRead: async context => reads.addFollower(context),
 		listPeers: () =>
 			discovery
 				.members()
@@ -139,7 +150,7 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 			hasFailed = true;
 		});
 	});
-	return {registry, service, followers, gateway, auditLog: createAuditLog(registry)};
+	return {registry, service, followers, gateway, reads, auditLog: createAuditLog(registry)};
 };
 
 export type GrantParts = ReturnType<typeof assembleGrants>;

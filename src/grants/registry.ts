@@ -148,13 +148,23 @@ export class GrantRegistry {
 
 	/** Adds a record, unless its grant has one of that kind. Of several members that try at once, one succeeds. */
 	async add(record: GrantRecord): Promise<void> {
-		const {getGateState, clock} = this.#options;
-		await pollUntil(() => getGateState() !== 'switching', {intervalMs: 50, timeoutMs: times.stuckMs, clock});
-		if (getGateState() !== 'open') throw noQuorumError();
+		await this.#waitForGate();
 		await this.#lock(async () => {
 			await this.#write(this.#bindVolume(), [record]);
 			await this.#merge();
 		});
+	}
+
+	/** Returns the volume, once this member allows writes. */
+	async openForWriting(): Promise<BackingCalls> {
+		await this.#waitForGate();
+		return this.#lock(() => this.#bindVolume());
+	}
+
+	async #waitForGate(): Promise<void> {
+		const {getGateState, clock} = this.#options;
+		await pollUntil(() => getGateState() !== 'switching', {intervalMs: 50, timeoutMs: times.stuckMs, clock});
+		if (getGateState() !== 'open') throw noQuorumError();
 	}
 
 	/** Forgets the grants of another filesystem, which this node has left. */

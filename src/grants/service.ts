@@ -13,6 +13,7 @@ import {type GrantContext} from './endpoints.ts';
 import {KeyError} from './exchange.ts';
 import {type Applicant} from './gateway.ts';
 import {isNormalPath} from './grant.ts';
+import {type PrivateReads} from './private-reads.ts';
 import {type MemberContact, type SessionUpdate} from './protocol.ts';
 import {chooseFormat, describeGrant, getGrantState, type GrantEntry} from './records.ts';
 import {CURRENT_FOR_MS, type GrantRegistry} from './registry.ts';
@@ -26,6 +27,7 @@ export interface GrantServiceOptions {
 	readonly self: NodeUuid;
 	readonly mountpoint: string;
 	readonly registry: GrantRegistry;
+	readonly reads: Pick<PrivateReads, 'addCommand'>;
 	/** All members, including this one. */
 	readonly listMembers: () => readonly MemberContact[];
 	/** See `Gateway.listContacts`. */
@@ -156,6 +158,11 @@ export class GrantService implements Service<'grants'> {
 			};
 			line(JSON.stringify(row));
 		}
+		return {text: ''};
+	}
+
+	async recordRead(read: ControlRequest<'/v1/record-read'>): Promise<ControlResult> {
+		await this.#options.reads.addCommand(read);
 		return {text: ''};
 	}
 

@@ -8,12 +8,15 @@ import {type Credential, type GrantToken, parseGrantToken} from '../../src/grant
 import {GRANT_ENDPOINTS, type GrantHandlers, type GrantPath} from '../../src/grants/endpoints.ts';
 import {Gateway} from '../../src/grants/gateway.ts';
 import {type Grant} from '../../src/grants/grant.ts';
+import {PrivateReads} from '../../src/grants/private-reads.ts';
 import {type MemberContact} from '../../src/grants/protocol.ts';
 import {redeemToken} from '../../src/grants/redeem.ts';
 import {GrantRegistry} from '../../src/grants/registry.ts';
 import {GrantService} from '../../src/grants/service.ts';
-import {openBacking} from '../../src/system/backing/backing.ts';
+import {bindBackingCalls, openBacking} from '../../src/system/backing/backing.ts';
 import {assumeBytePath} from '../../src/system/util/byte-path.ts';
+import {systemClock} from '../../src/system/util/coalescing-clock.ts';
+import {TaskRunner} from '../../src/system/util/tasks.ts';
 import {type Clock, unrefClock} from '../../src/system/util/wait.ts';
 import {memberCredentials, NODE_A, startNode} from './http-node.ts';
 
@@ -33,6 +36,7 @@ interface GatewaySettings {
 	readonly state?: string;
 	readonly clock?: Clock;
 	readonly maxConnections?: number;
+	readonly readsBytes?: number;
 }
 
 const NEVER = new AbortController().signal;
@@ -81,10 +85,20 @@ export const startGateway = async (
 		port: node.port,
 		isServer: true,
 	});
+	const tasks = new TaskRunner(systemClock, log);
+	const reads = new PrivateReads({
+		self: NODE_A,
+		tasks,
+		getFiles: () => bindBackingCalls(backing, () => 10_000),
+		openForWriting: async () => registry.openForWriting(),
+		...(settings.readsBytes !== undefined && {fileBytes: settings.readsBytes}),
+	});
+	t.teardown(async () => tasks.stop());
 	const service: GrantService = new GrantService({
 		self: NODE_A,
 		mountpoint: '/etc/hekafs',
 		registry,
+		reads,
 		listMembers: () => [getContact(), ...world.peers],
 		listContacts: () => gateway.listContacts(),
 		askPeer: async () => Promise.reject(new Error('no answer')),
@@ -132,7 +146,20 @@ export const startGateway = async (
 		return parseGrantToken(issued!.token);
 	};
 	return {
-		...{node, volume, state, world, credentials, registry, service, gateway, getContact, stop, createToken},
+		...{
+			node,
+			volume,
+			state,
+			world,
+			credentials,
+			registry,
+			reads,
+			service,
+			gateway,
+			getContact,
+			stop,
+			createToken,
+		},
 		createGrant: async (spec: GrantSpec): Promise<Credential> =>
 			redeemToken(await createToken(spec), [], NEVER),
 		revoke: async (name: string) => service.revoke({name, author: 'root@alpha'}),

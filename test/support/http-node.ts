@@ -257,7 +257,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		},
 		memberQueries: {hasHooks: refuse, compareAccounts: refuse, lookUpAccounts: refuse},
 		followers: {list: () => [], listOwn: refuse, exchangeTurns: refuse, readJournals: refuse},
-		grants: {create: refuse, list: refuse, revoke: refuse, sync: refuse},
+		grants: {create: refuse, list: refuse, revoke: refuse, recordRead: refuse, sync: refuse},
 		gateway: {claims: () => false, accept: () => undefined, closeAll: () => undefined},
 		clusterHooks: {list: () => []},
 		bricks: {inspect: refuse},

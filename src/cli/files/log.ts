@@ -52,6 +52,7 @@ const lineSchema = z.object({
 	fingerprint: z.string().optional(),
 	validator: z.string().optional(),
 	author: z.string().optional(),
+	paths: z.array(z.string()).optional(),
 	grant: z
 		.object({
 			name: z.string(),
@@ -100,6 +101,8 @@ const describeLogLine = (json: string, nodeName: (uuid: string) => string): stri
 		return `${prefix} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
 	if (kind === 'member')
 		return `${prefix} -- ${entry.operation ?? '?'} ${entry.name ?? '?'}, key ${entry.fingerprint?.slice(0, 16) ?? '?'}`;
+	if (kind === 'read')
+		return `${prefix} ${entry.author!} ${entry.operation!} ${entry.paths!.join(', ')} (read private content)`;
 	if (kind === 'grant') {
 		const {name, ...lists} = entry.grant!;
 		const terms = Object.entries(lists).flatMap(([list, paths]) =>
@@ -149,7 +152,7 @@ const parseLineCount = (text: string): number => {
 export const registerLog: RegisterCommand = (program, context) => {
 	program
 		.command('log')
-		.description('Show who changed what, on all nodes')
+		.description('Show who changed what, and which grants read private files')
 		.argument('[path]', 'only this file, or the files below this directory')
 		.option('-f, --follow', 'keep printing new changes')
 		.option('--path <path>', 'same as the path argument')
@@ -176,6 +179,7 @@ export const registerLog: RegisterCommand = (program, context) => {
 				const request = {
 					follow: follow ?? false,
 					...(options.id !== undefined && {transaction: options.id}),
+					reads: true,
 					locks: all === true || json,
 					...(path !== undefined && {path: await resolvePathArgument(context, path)}),
 					// The journals also cover nodes that have left the cluster.

@@ -4,7 +4,7 @@
  */
 import * as z from 'zod';
 import {VALIDATE_MAX_BYTES} from '../../deploy/plugins/size-limit.ts';
-import {addressSchema, counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
+import {addressSchema, counterSchema, displayTextSchema, nodeUuidSchema} from '../../membership/schema.ts';
 import {commandSchema} from '../../repair/quorum-loss/protocol.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
 import {accountsRequestSchema} from './accounts-protocol.ts';
@@ -132,6 +132,8 @@ export const CONTROL_ENDPOINTS = {
 			lines: counterSchema.optional(),
 			/** Whether to include the lock files of the hfs_* scripts. */
 			locks: flag,
+			/** Whether to include the private reads of holders. They change nothing. */
+			reads: flag,
 			/** Selects all records of one transaction. Otherwise each transaction has one line. */
 			transaction: text.optional(),
 			/** For the holder of a grant: see `confineLogLine`. */
@@ -222,6 +224,17 @@ export const CONTROL_ENDPOINTS = {
 	/** Sends one line for each `GrantRow`. */
 	'/v1/grant-list': {handler: 'grants.list'},
 	'/v1/grant-revoke': {handler: 'grants.revoke', request: z.object({name: nonEmpty, author: text})},
+	/** Adds an entry to the audit log: a command is about to give private content to a holder. */
+	'/v1/record-read': {
+		handler: 'grants.recordRead',
+		request: z.object({
+			author: displayTextSchema(512),
+			verb: nonEmpty.max(64),
+			paths: z.array(bytePath).min(1).readonly(),
+			pid: counterSchema,
+		}),
+		maxBodyBytes: TREE_BODY_BYTES,
+	},
 	'/v1/rotate-key': {handler: 'trust.rotateKey'},
 	'/v1/members': {kind: 'query', handler: 'trust.members'},
 	'/v1/set-address': {

@@ -23,6 +23,7 @@ import {
 	logLineToJson,
 	type LogLine,
 	type LogQuery,
+	type ReadLine,
 	mergeLines,
 	escapePath,
 	createTransactionFilter,
@@ -42,6 +43,9 @@ import {type RepairSchedule} from '../../repair/split-brain/repair-schedule.ts';
 import {type Scrubber} from '../../repair/scrub/scrubber.ts';
 import {type ControlContext, type ControlResult, type PlanView, toAsciiJson} from './control.ts';
 import {HistoryQueries} from './history-queries.ts';
+import {isRetryable} from '../../store/journal/ports.ts';
+import {times} from '../../system/times.ts';
+import {realClock, sleep} from '../../system/util/wait.ts';
 import {type Service} from './routes.ts';
 import {type ControlRequest} from './control-endpoints.ts';
 
@@ -52,7 +56,14 @@ export interface MemberLog {
 	follow(onLine: (line: LogLine) => void): () => void;
 }
 
+/** The audit log's lines about private reads. */
+export interface ReadLog {
+	/** Returns a function that reads each node's lines since its last call, oldest first. It throws as `Journal.log`. */
+	openCursor(): () => Promise<ReadonlyArray<readonly ReadLine[]>>;
+}
+
 interface LogSource {
+	readonly readLog: ReadLog;
 	readonly memberLogs: readonly MemberLog[];
 	readonly journal: Journal;
 	readonly mountpoint: string;
@@ -63,7 +74,7 @@ interface LogSource {
  * @throws HekafsError HEKAFS_NOT_RUNNING when following ends, because hekafsd stops or the client disconnects.
  */
 const streamLog = async (
-	{journal, memberLogs, mountpoint}: LogSource,
+	{journal, memberLogs, readLog, mountpoint}: LogSource,
 	request: ControlRequest<'/v1/log'>,
 	{line, signal}: ControlContext,
 ): Promise<void> => {
@@ -94,6 +105,9 @@ const streamLog = async (
 		if (matchesQuery(each, query)) onLine(each);
 	};
 	const memberLines = memberLogs.map(log => log.lines().filter(each => matchesQuery(each, query)));
+	const cursor = request.reads ? readLog.openCursor() : undefined;
+	const takeReads = async (): Promise<LogLine[][]> =>
+		((await cursor?.()) ?? []).map(all => all.filter(each => matchesQuery(each, query)));
 	const unsubscribers = follow
 		? [journal.follow(query, each => onLine(each)), ...memberLogs.map(log => log.follow(onMemberLine))]
 		: [];
@@ -101,7 +115,7 @@ const streamLog = async (
 		const select = (all: readonly LogLine[]): LogLine[] => all.flatMap(confine).filter(createFilter());
 		// After a start, old records arrive too, and must be recognized as duplicates.
 		const tail = lines === undefined || follow ? undefined : {count: lines, select};
-		const existing = mergeLines([await journal.log(query, tail), ...memberLines])
+		const existing = mergeLines([await journal.log(query, tail), ...memberLines, ...(await takeReads())])
 			.flatMap(confine)
 			.filter(isShown);
 		for (const each of lines === undefined ? existing : existing.slice(Math.max(0, existing.length - lines)))
@@ -112,8 +126,15 @@ const streamLog = async (
 			if (!sent.delete(recordKey(each))) confine(each).filter(isShown).forEach(emit);
 		};
 		buffered.forEach(onLine);
-		if (!signal.aborted)
-			await new Promise<void>(resolve => signal.addEventListener('abort', () => resolve(), {once: true}));
+		while (!signal.aborted) {
+			const reads = await takeReads().catch((error: unknown) => {
+				// Like the journals, they are read again after an outage.
+				if (isRetryable(error)) return [];
+				throw error;
+			});
+			mergeLines(reads).forEach(onLine);
+			await sleep(realClock, times.tickMs, signal).catch(() => undefined);
+		}
 		// If the client disconnected, this error is discarded.
 		throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping', {
 			remedy: 'Run the command again to follow further changes.',
@@ -170,6 +191,7 @@ export interface ControlOptions {
 	readonly journal: Journal;
 	readonly history: History;
 	readonly memberLogs: readonly MemberLog[];
+	readonly readLog: ReadLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
 	readonly writeConflicts: Pick<WriteConflicts, 'refresh'>;

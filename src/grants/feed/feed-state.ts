@@ -36,6 +36,7 @@ export interface FeedEntry {
 	/** The digest, and the mtime of a file. */
 	readonly version: string;
 	readonly isDirectory: boolean;
+	readonly mode: number;
 	/** These two stay on the member. `stamp` is from `makeChangeStamp`. */
 	readonly ino: string;
 	readonly stamp: string;
@@ -48,7 +49,7 @@ export type FeedManifest = ReadonlyMap<BytePath, string>;
 
 const encodeEntry = (
 	entry: Exclude<BatchEntry, {type: 'removal'}>,
-): Pick<FeedEntry, 'encoded' | 'digest' | 'version' | 'isDirectory'> => {
+): Pick<FeedEntry, 'encoded' | 'digest' | 'version' | 'isDirectory' | 'mode'> => {
 	const hash = createHash('sha256').update(
 		JSON.stringify([entry.path, entry.type, entry.mode, entry.uid, entry.gid]),
 	);
@@ -56,7 +57,13 @@ const encodeEntry = (
 	if (entry.type === 'symlink') hash.update(entry.target);
 	const digest = hash.digest('base64');
 	const version = entry.type === 'file' ? `${digest}${entry.mtimeSec}.${entry.mtimeNsec} ` : digest;
-	return {encoded: encodeItem(entry), digest, version, isDirectory: entry.type === 'directory'};
+	return {
+		encoded: encodeItem(entry),
+		digest,
+		version,
+		isDirectory: entry.type === 'directory',
+		mode: entry.mode,
+	};
 };
 
 /** The time of a directory would tell of files that were moved through it. */
@@ -207,6 +214,8 @@ export class FeedState {
 	readonly release: string;
 	readonly version: string;
 	readonly manifest: FeedManifest;
+	/** Whether it has a file that not every user can read. */
+	readonly hasPrivateFiles: boolean;
 	readonly #entries: ReadonlyArray<readonly [BytePath, FeedEntry]>;
 	readonly #batches = new Map<FeedManifest | undefined, WeakRef<readonly Buffer[]>>();
 
@@ -216,6 +225,11 @@ export class FeedState {
 		this.manifest = new Map(this.#entries.map(([path, {version}]) => [path, version]));
 		this.release = digestTexts(this.#entries.map(([, {digest}]) => digest));
 		this.version = digestTexts([...this.manifest.values()]);
+		const isClosed = (path: BytePath): boolean => ((entries.get(path)?.mode ?? 0) & 0o001) === 0;
+		this.hasPrivateFiles = this.#entries.some(
+			([path, {isDirectory, mode}]) =>
+				!isDirectory && ((mode & 0o004) === 0 || listAncestors(path).some(isClosed)),
+		);
 	}
 
 	/** Returns the batch for a follower that has `base`; without one, the batch has all entries. */

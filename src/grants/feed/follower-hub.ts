@@ -70,6 +70,8 @@ export interface FollowerHubOptions {
 	readonly hasQuorum: () => boolean;
 	/** Returns the grants that are not revoked. */
 	readonly listGrants: () => readonly Grant[];
+	/** Called before a follower gets a state that has private files. Never rejects. */
+	readonly recordRead?: (context: GrantContext) => Promise<void>;
 	/** Delivers all records so far to `addRecords`. */
 	readonly readJournals: () => Promise<void>;
 }
@@ -162,6 +164,7 @@ export class FollowerHub {
 						feed.state.version,
 						false,
 					];
+					if (feed.state.hasPrivateFiles) await this.#options.recordRead?.(context);
 				} else if (stream.needsHeartbeat || stream.questions.length > 0) {
 					const questions = version === feed.state.version ? stream.questions : due;
 					stream.questions = stream.questions.filter(each => !questions.includes(each));

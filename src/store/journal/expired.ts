@@ -16,7 +16,6 @@ const RECORD_BYTES = 150;
 const DIRECTORY_LEVELS = 8;
 
 interface Candidate {
-	readonly record: JournalRecord;
 	readonly bytes: number;
 	/** The groups that it belongs to, outermost first. */
 	readonly keys: readonly string[];
@@ -29,7 +28,11 @@ const measure = (candidates: readonly Candidate[]): number =>
  * Gives each group at most an equal share of what the smaller groups leave (hierarchical max-min fairness).
  * @param candidates Newest first.
  */
-const share = (candidates: readonly Candidate[], limitBytes: number, level: number): readonly Candidate[] => {
+export const shareFairly = <T extends Candidate>(
+	candidates: readonly T[],
+	limitBytes: number,
+	level = 0,
+): readonly T[] => {
 	if (limitBytes <= 0) return [];
 	if (measure(candidates) <= limitBytes) return candidates;
 	let remaining = limitBytes;
@@ -39,7 +42,7 @@ const share = (candidates: readonly Candidate[], limitBytes: number, level: numb
 		.map(members => ({members, bytes: measure(members)}))
 		.sort((a, b) => a.bytes - b.bytes);
 	return groups.flatMap(({members}, i) => {
-		const kept = share(members, remaining / (groups.length - i), level + 1);
+		const kept = shareFairly(members, remaining / (groups.length - i), level + 1);
 		remaining -= measure(kept);
 		return kept;
 	});
@@ -52,7 +55,7 @@ const share = (candidates: readonly Candidate[], limitBytes: number, level: numb
  */
 const selectRetained = (records: readonly JournalRecord[]): readonly JournalRecord[] => {
 	const finalPaths = new Map<BytePath, BytePath>();
-	const candidates = records.toReversed().map((record): Candidate => {
+	const candidates = records.toReversed().map(record => {
 		const {operation, to, uid, command, errno} = record;
 		const path = record.path === null ? '' : toBytePath(record.path);
 		if (operation === 'rename' && errno === 0 && to !== null) finalPaths.set(path, toBytePath(to));
@@ -64,7 +67,7 @@ const selectRetained = (records: readonly JournalRecord[]): readonly JournalReco
 			keys: [...directories, `/${uid} ${command}`, final],
 		};
 	});
-	return share(candidates, RETAINED_BYTES, 0).map(({record}) => record);
+	return shareFairly(candidates, RETAINED_BYTES).map(({record}) => record);
 };
 
 const listExpired = async (files: JournalFiles, directory: string): Promise<readonly string[]> =>

@@ -53,7 +53,21 @@ export interface GrantLine {
 	};
 }
 
+/** The holder of a grant has received private content through `node`. See src/grants/private-reads.ts. */
+export interface ReadLine {
+	readonly kind: 'read';
+	readonly node: NodeUuid;
+	readonly timeMs: number;
+	readonly author: string;
+	/** The command. */
+	readonly verb: string;
+	/** A directory stands for any file below it. */
+	readonly paths: readonly BytePath[];
+	readonly pid?: number | undefined;
+}
+
 export type LogLine =
+	| ReadLine
 	| MemberLine
 	| GrantLine
 	| {
@@ -103,6 +117,13 @@ export const createTransactionFilter = (): ((line: LogLine) => boolean) => {
 	};
 };
 
+const matchesRead = ({author, paths}: ReadLine, {path, uid, user}: LogQuery): boolean => {
+	if (uid !== undefined && (uid !== GRANT_UID || (user !== undefined && author.split(' ', 1)[0] !== user)))
+		return false;
+	const wanted = path === undefined ? '' : toBytePath(path);
+	return paths.some(each => isWithin(each, wanted) || isWithin(wanted, each));
+};
+
 const isByUser = ({uid, login, transaction}: JournalRecord, query: LogQuery): boolean => {
 	if (login === GRANT_UID && query.user !== undefined)
 		return transaction?.author.split(' ', 1)[0] === query.user;
@@ -135,6 +156,7 @@ export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
 	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
 	if (line.kind === 'member' || line.kind === 'grant')
 		return query.path === undefined && (query.uid ?? 0) === 0;
+	if (line.kind === 'read') return matchesRead(line, query);
 	if (line.kind !== 'record') return true;
 	const {path, to} = line.record;
 	if (query.uid !== undefined && !isByUser(line.record, query)) return false;
@@ -268,6 +290,14 @@ export const logLineToJson = (
 	if (line.kind === 'cut-off') return base;
 	if (line.kind === 'grant')
 		return {...base, operation: line.operation, author: line.author, grant: line.grant};
+	if (line.kind === 'read')
+		return {
+			...base,
+			operation: line.verb,
+			author: line.author,
+			paths: line.paths.map(displayPath),
+			pid: line.pid,
+		};
 	if (line.kind === 'member') {
 		const {operation, member, name, fingerprint} = line;
 		return {...base, operation, member, name, fingerprint};

@@ -35,6 +35,7 @@ test('log --follow sends each record once and ends with an error when the daemon
 		{
 			follow: true,
 			locks: true,
+			reads: false,
 			path: undefined,
 			node: undefined,
 			uid: undefined,

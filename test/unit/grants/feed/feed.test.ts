@@ -47,6 +47,8 @@ class Member {
 	wrapRead = async (_path: string, read: () => Promise<TreeEntry | null>): Promise<TreeEntry | null> =>
 		read();
 
+	readonly privateReads: string[] = [];
+
 	constructor(root: string) {
 		this.root = root;
 		const reader = new DirectoryReader(root);
@@ -78,6 +80,7 @@ class Member {
 			tasks: this.tasks,
 			hasQuorum: () => true,
 			listGrants: () => [],
+			recordRead: async ({grant}) => Promise.resolve(void this.privateReads.push(...grant.read)),
 			readJournals: async () => Promise.resolve().then(() => this.deliver()),
 		});
 	}
@@ -214,6 +217,20 @@ test('the bytes of a feed do not depend on anything outside its directories', as
 		fs.linkSync(join(member.root, 't/web/a'), join(member.root, 't/db/a'));
 	});
 	t.deepEqual(other, await readFirst(() => undefined));
+});
+
+test('a stream is recorded as a private read only if it has a file that not every user can read', async t => {
+	const {member, signal} = startMember(t, {
+		open: 'directory 755',
+		'open/a': 'file 644 1',
+		'open/empty': 'directory 700',
+		file: 'directory 755',
+		'file/a': 'file 640 1',
+		closed: 'directory 750',
+		'closed/a': 'file 644 1',
+	});
+	for (const path of ['open', 'file', 'closed']) await member.stream([path], signal).next();
+	t.deepEqual(member.privateReads, ['file', 'closed']);
 });
 
 test('a feed follows a write through another link, and a directory that moves in', async t => {
