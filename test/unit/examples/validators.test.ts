@@ -24,6 +24,10 @@ test('syntax.mjs validates JSON and INI files', async t => {
 	const check = (path: string, text: string) => (): void => validate({path, text, root: '/'});
 	t.notThrows(check('a.json', '{"a": [1, 2]}\n'));
 	for (const text of ['', '{', '{"a": }', '[1,]']) t.throws(check('a.json', text));
+	for (const line of ['"password": hunter2,', '"password": "hunter2" "b",', '"password": "hunter2,'])
+		t.throws(check('a.json', `{\n"a": [1,\n2],\n${line}\n"c": 3\n}\n`), {
+			message: 'line 4 is not valid JSON',
+		});
 	t.notThrows(check('a.ini', '; c\n# c\n\n[s] ; c\nkey = value\nother: value = 1\n empty =\n'));
 	for (const text of ['[open\n', 'word\n', '= value\n', '[]\n', 'a = 1\n\nb\n'])
 		t.throws(check('a.ini', text), {message: /^line \d is not a section/});
