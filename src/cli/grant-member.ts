@@ -2,6 +2,7 @@
 import {writeFileSync} from 'node:fs';
 import {Writable} from 'node:stream';
 import * as z from 'zod';
+import {hasPrivateFiles} from '../deploy/plan/present-file.ts';
 import {HolderChannel} from '../grants/deployer/channel.ts';
 import {
 	type CommandRequest,
@@ -10,6 +11,7 @@ import {
 	type RelayMessage,
 } from '../grants/deployer/protocol.ts';
 import {confineLine, confineRequest} from '../grants/deployer/requests.ts';
+import {isGranted, listGranted} from '../grants/grant.ts';
 import {describeError, EXIT, type ExitCode} from '../system/errors.ts';
 import {ignoreSystemError} from '../system/posix/errno.ts';
 import {escapeControls} from '../system/util/terminal-text.ts';
@@ -19,17 +21,28 @@ import {type Terminal} from './terminal.ts';
 
 const answerSchema = z.union([z.string().max(1000).nullable(), z.literal(false)]);
 
-const createHolder = (setup: CommandSetup, request: CommandRequest, channel: HolderChannel): Holder => ({
-	...setup,
-	request,
-	send: message => channel.send(message),
-	ask(question, signal) {
-		channel.send(question);
-		return async schema => channel.read(schema, signal);
-	},
-	confineRequest: (path, body) => confineRequest(setup, path, body),
-	confineLine: (path, line) => confineLine(setup, path, line),
-});
+const createHolder = (setup: CommandSetup, request: CommandRequest, channel: HolderChannel): Holder => {
+	const {grant, mountpoint} = setup;
+	const restricted = listGranted(grant, 'inspect').filter(each => !isGranted(grant, 'read', each));
+	/** One scan serves all lines of a response. */
+	let hasUnreadable: boolean | undefined;
+	const findUnreadable = (): boolean =>
+		ignoreSystemError(() => restricted.some(each => hasPrivateFiles(mountpoint, each))) ?? true;
+	return {
+		...setup,
+		request,
+		send: message => channel.send(message),
+		ask(question, signal) {
+			channel.send(question);
+			return async schema => channel.read(schema, signal);
+		},
+		confineRequest(path, body) {
+			hasUnreadable ||= undefined;
+			return confineRequest(setup, path, body);
+		},
+		confineLine: (path, line) => confineLine(setup, path, line, () => (hasUnreadable ??= findUnreadable())),
+	};
+};
 
 const createTerminal = (holder: Holder, channel: HolderChannel): Terminal => {
 	const {terminal} = holder.request;

@@ -20,6 +20,8 @@ export interface Terminal {
 	readonly outColours: boolean;
 	/** Whether earlier output may be cleared. */
 	readonly outIsTerminal: boolean;
+	/** Whether standard output goes to a person instead of a log. Some CI systems run their jobs on a terminal, and set `CI`. */
+	readonly outIsAttended?: boolean;
 	/** Whether progress may overwrite its own line. */
 	readonly errIsTerminal: boolean;
 	/** The standard error stream, for cursor movement. Used only on a terminal. */
@@ -92,6 +94,7 @@ export const processTerminal = (): Terminal => {
 		},
 		outColours: stdout.isTTY && env['NO_COLOR'] === undefined && env['TERM'] !== 'dumb',
 		outIsTerminal: stdout.isTTY,
+		outIsAttended: stdout.isTTY && !/^(true|1)$/i.test(env['CI'] ?? ''),
 		errIsTerminal: stderr.isTTY,
 		errStream: stderr,
 		async ask(...args) {

@@ -3,7 +3,7 @@ import {createReadStream, createWriteStream, statSync} from 'node:fs';
 import {addAbortSignal} from 'node:stream';
 import {buffer} from 'node:stream/consumers';
 import {pipeline} from 'node:stream/promises';
-import {requireNoAcl} from '../../deploy/plan/apply-plan.ts';
+import {requireNoAcl} from '../../deploy/plan/apply-scan.ts';
 import {type SourceFile} from '../../deploy/plan/file-plan.ts';
 import {type ExtractedArchive, extractSafely} from '../../store/backup/restore.ts';
 import {getMaxArchiveBytes, LARGEST_SOURCE, requireLength} from '../../store/backup/size-limits.ts';

@@ -1,15 +1,19 @@
 /** `hfs_config apply` and `undo`: change many files as one, after showing the differences. */
 import {createHash} from 'node:crypto';
+import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {type Command} from 'commander';
 import * as z from 'zod';
 import {readExclusions} from '../../deploy/plan/exclusions.ts';
-import {digestFile, planFile} from '../../deploy/plan/file-plan.ts';
+import {isPublicIn} from '../../deploy/plan/exposure.ts';
+import {digestFile, planFiles} from '../../deploy/plan/file-plan.ts';
+import {listPrivateAncestors} from '../../deploy/plan/import-guard.ts';
 import {getSourceLimits, listIrreversible} from '../../deploy/plan/limits.ts';
 import {requireSameIds} from '../../deploy/plan/owners.ts';
 import {type Proposal, listRequestedChanges} from '../../deploy/plan/proposal.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {limitForHolder, receiveFile, receiveTree} from '../../grants/deployer/source.ts';
+import {type ScannedFile} from '../../store/backup/scan.ts';
 import {type SourceLimits} from '../../store/backup/size-limits.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
@@ -19,16 +23,11 @@ import {isWithin, toBytePath, type BytePath} from '../../system/util/byte-path.t
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
 import {formatCount} from '../../system/util/format.ts';
-import {
-	planApply,
-	requireNoAcls,
-	wrongTypeError,
-	scanTarget,
-	scanSource,
-	type CopyFlags,
-} from '../../deploy/plan/apply-plan.ts';
+import {planApply, type CopyFlags} from '../../deploy/plan/apply-plan.ts';
+import {requireNoAcls, wrongTypeError, scanTarget, scanSource} from '../../deploy/plan/apply-scan.ts';
 import {extractSource, isSourceDirectory, readSourceFile} from './apply-source.ts';
-import {requireWritable, conflictError, formatGrantAuthor} from './commit.ts';
+import {formatGrantAuthor} from './author.ts';
+import {requireWritable, conflictError} from './commit.ts';
 import {
 	reportDeployment,
 	addDeployOptions,
@@ -40,17 +39,19 @@ import {
 	type DeployFlags,
 	printWarnings,
 	formatCommandLine,
-	getOwnerChoice,
+	describeTarget,
+	parseMode,
 	requireGranted,
 } from './deploy.ts';
-import {printProposal} from './diff.ts';
+import {addPlanOptions, type PlanFlags, printProposal} from './diff.ts';
 import {resolvePathArgument, openTreeFile} from './history.ts';
 import {createPlanHost} from './plan-host.ts';
+import {mayReadPrivate} from './private-content.ts';
 import {proveTree} from './snapshot.ts';
 import {planUndo} from '../../deploy/plan/undo-plan.ts';
 import {requireAccepted} from '../../deploy/plan/validate-proposal.ts';
 
-interface ReviewFlags extends DeployFlags {
+interface ReviewFlags extends DeployFlags, PlanFlags {
 	readonly dryRun?: boolean;
 	readonly yes?: boolean;
 }
@@ -61,6 +62,8 @@ interface ApplyFlags extends ReviewFlags, CopyFlags {
 	readonly ifMatch?: string;
 	readonly exclude?: readonly string[];
 }
+
+const getAccess = ({dryRun}: ReviewFlags): 'deploy' | 'review' => (dryRun === true ? 'review' : 'deploy');
 
 /** Shows and validates the changes, asks for confirmation, and deploys them. */
 const review = async (
@@ -74,8 +77,8 @@ const review = async (
 		listRequestedChanges(proposal).length,
 		join(report.mountpoint, displayPath(proposal.top)),
 	];
-	await requireGranted(context, report, proposal);
-	printProposal(context, proposal, report.mountpoint);
+	await requireGranted(context, report, proposal, getAccess(flags));
+	printProposal(context, proposal, report.mountpoint, flags);
 	printLeft(context, proposal);
 	const host = createPlanHost(context, report);
 	printWarnings(context, proposal.warnings);
@@ -109,15 +112,24 @@ const takesAccess = ({perms, owner}: CopyFlags): boolean => perms === true || ow
 /** `history` abbreviates a version to this many digits. */
 const DIGEST_MIN_DIGITS = 12;
 
-/** @throws HekafsError HEKAFS_CONFLICT unless `--if-match` is absent, the digest, or its abbreviation. */
+/** Returns a digest of the attributes of some entries, which reveals nothing about their contents. */
+const digestStamps = (top: BytePath, entries: ReadonlyArray<readonly [BytePath, ScannedFile]>): string =>
+	createHash('sha256')
+		.update([top, ...entries.flatMap(([path, entry]) => [path, formatStamp(entry)])].join('\0'))
+		.digest('hex')
+		.slice(0, 32);
+
+/** @throws HekafsError HEKAFS_CONFLICT unless `--if-match` is absent, one of the digests, or its abbreviation. */
 const requireDigest = async (
 	context: CommandContext,
-	{top, flags}: ApplyRequest,
-	digest: string,
+	{top, flags: {ifMatch}}: ApplyRequest,
+	digests: readonly string[],
 ): Promise<void> => {
-	const {ifMatch = digest} = flags;
-	if (ifMatch !== digest && (ifMatch.length < DIGEST_MIN_DIGITS || !digest.startsWith(ifMatch)))
-		throw await conflictError(context, [top], `it had the digest ${ifMatch}`);
+	const isMatch = (digest: string): boolean =>
+		ifMatch === undefined ||
+		ifMatch === digest ||
+		(ifMatch.length >= DIGEST_MIN_DIGITS && digest.startsWith(ifMatch));
+	if (!digests.some(isMatch)) throw await conflictError(context, [top], `it had the digest ${ifMatch!}`);
 };
 
 /** Returns a copy of SOURCE, unless it is a directory of this machine. */
@@ -137,7 +149,11 @@ const planDirectory = async (
 	isDirectory: boolean,
 ): Promise<ApplyPlan> => {
 	const [{signal}, {source, report, top, flags, limits, copies}] = [context, request];
-	const {mountpoint: root, quota} = report;
+	const root = report.mountpoint;
+	if (flags.mode !== undefined)
+		throw new HekafsError('HEKAFS_USAGE', '--mode applies only to a single file', {
+			remedy: 'Add --file, or declare the modes of a directory in its .hekafs-access.',
+		});
 	const exclusions = await readExclusions(flags.exclude ?? [], root, top);
 	using extracted = await copySource(context, request, isDirectory);
 	const tree = await proveTree(context, root);
@@ -150,36 +166,47 @@ const planDirectory = async (
 		});
 	const current = await scanTarget(tree, top, signal, exclusions.matches);
 	if ((current.get(top)?.kind ?? 'directory') !== 'directory') throw wrongTypeError(top, 'directory');
-	const stamps = [...current].flatMap(([path, entry]) =>
-		isWithin(path, top) && !exclusions.matches(path, entry.kind === 'directory')
-			? [path, formatStamp(entry)]
-			: [],
+	const digest = digestStamps(
+		top,
+		[...current].filter(
+			([path, {kind}]) => isWithin(path, top) && !exclusions.matches(path, kind === 'directory'),
+		),
 	);
-	const digest = createHash('sha256')
-		.update([top, ...stamps].join('\0'))
-		.digest('hex')
-		.slice(0, 32);
-	await requireDigest(context, request, digest);
-	const target = {root, current, tree, quota, chooseOwner: getOwnerChoice(context)};
-	return {...(await planApply({...local, listed: extracted?.listed}, target, flags, copies, signal)), digest};
+	await requireDigest(context, request, [digest]);
+	const guards = flags.perms === true && extracted === undefined ? listPrivateAncestors(source) : [];
+	const target = {...describeTarget(context, report), current, tree};
+	return {
+		...(await planApply({...local, listed: extracted?.listed, guards}, target, flags, copies, signal)),
+		digest,
+	};
 };
 
 const planSingleFile = async (context: CommandContext, request: ApplyRequest): Promise<ApplyPlan> => {
 	const [{signal, holder}, {source, report, top: path, flags, limits, copies}] = [context, request];
-	const {mountpoint: root, quota} = report;
+	const root = report.mountpoint;
 	if (flags.delete === true || flags.exclude !== undefined)
 		throw new HekafsError('HEKAFS_USAGE', '--delete and --exclude apply only if PATH is a directory');
 	using spool = new UnpackDirectory();
 	const options = {isExplicit: flags.file === true, takesAccess: takesAccess(flags), maxBytes: limits.bytes};
-	const file = await (holder === undefined
+	const {file, access} = await (holder === undefined
 		? readSourceFile(source, spool, options, signal)
 		: receiveFile(holder.ask({kind: 'file', ...options}, signal), spool, limits.bytes));
 	const current = await scanTarget(root, path, signal);
 	if ((current.get(path)?.kind ?? 'file') !== 'file') throw wrongTypeError(path, 'regular file');
-	const digest = digestFile(root, path, current);
-	await requireDigest(context, request, digest);
-	const target = {root, path, current, quota, chooseOwner: getOwnerChoice(context)};
-	return {...(await planFile(file, target, flags, copies, signal)), digest};
+	const hash = digestFile(root, path, current);
+	// The hash of a password would allow guessing it offline.
+	const isPrivate = current.has(path) && !isPublicIn([current], path);
+	const digest = isPrivate ? digestStamps(path, [[path, current.get(path)!]]) : hash;
+	// An abbreviation of that hash could be extended digit by digit.
+	const acceptsHash = mayReadPrivate(context, path) || flags.ifMatch === hash;
+	await requireDigest(context, request, acceptsHash ? [digest, hash] : [digest]);
+	const target = {...describeTarget(context, report), current};
+	// A pipe has no owner or mode.
+	const used = access === undefined ? {...flags, perms: false, owner: false, executability: false} : flags;
+	return {
+		...(await planFiles([{...access, path, content: readFileSync(file)}], target, used, copies, signal)),
+		digest,
+	};
 };
 
 const apply = async (
@@ -192,7 +219,7 @@ const apply = async (
 		throw new HekafsError('HEKAFS_USAGE', '--exit-code needs --dry-run');
 	const report = await requireWritable(context, 'apply', flags.dryRun);
 	const [{holder, signal}, root] = [context, report.mountpoint];
-	const path = await resolvePathArgument(context, given, 'deploy');
+	const path = await resolvePathArgument(context, given, getAccess(flags));
 	const top = toBytePath(Buffer.from(toRootRelativePath(path, root)));
 	const isDirectory = holder
 		? await holder.ask({kind: 'is-directory'}, signal)(z.boolean())
@@ -216,7 +243,7 @@ const apply = async (
 
 const addReviewOptions = (command: Command): Command =>
 	addDeployOptions(
-		command
+		addPlanOptions(command)
 			.option('--dry-run', 'show and validate the changes without making them')
 			.option('--yes', 'skip the confirmation'),
 	);
@@ -236,6 +263,7 @@ export const registerApply: RegisterCommand = (program, context) => {
 		)
 		.argument('<path>', 'the directory or file in the config filesystem; created if it is missing')
 		.option('--file', 'SOURCE is the content of the file PATH; the default if PATH is a file')
+		.option('--mode <octal>', 'the mode of that file, such as 0600', parseMode)
 		.option('--delete', 'also remove what is not in SOURCE')
 		.option(
 			'--max-delete <count>',
@@ -249,7 +277,7 @@ export const registerApply: RegisterCommand = (program, context) => {
 			(pattern, earlier?: readonly string[]) => [...(earlier ?? []), pattern],
 		)
 		.option('--perms', 'take the modes from SOURCE, also for existing files')
-		.option('--widen', 'let --perms and .hekafs-access give group and others more access to existing files')
+		.option('--widen', 'let --perms, --mode and .hekafs-access give more users access to existing content')
 		.option('--no-executability', 'keep the executable bits of existing files')
 		.option('--owner', 'take the owners and groups from SOURCE')
 		.option(
@@ -267,17 +295,19 @@ failed hook, a timeout, SIGINT or SIGTERM rolls the change back.
 
 Existing files keep their owner, mode and extended attributes, except that the
 executable bit follows SOURCE. New files belong to root, and have their mode in
-SOURCE without write access for group and others; one with a private key gets
-0600. --perms and --owner refuse a SOURCE with ACLs. .git is skipped, and
-symbolic links are not followed.
+SOURCE without write access for group and others. A private file that moves stays
+private. A file that gains a private key becomes private, and any other new
+credential needs a declared mode. --perms and --owner refuse a SOURCE with ACLs.
+.git is skipped, and symbolic links are not followed.
 
-A file .hekafs-access in SOURCE declares owners and modes, and overrides all of
-the above. Its lines are PATTERN MODE [USER [GROUP]], such as: *.key 0600
+A file .hekafs-access in SOURCE, in PATH or above it declares owners and modes,
+and overrides all of the above. Its lines are PATTERN MODE [USER [GROUP]], such
+as: *.key 0600
 
-Examples: preview a checkout; deploy it unattended; create a single file
+Examples: preview a checkout; deploy it unattended; store a password
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --dry-run
   hfs_config apply ./proxy /etc/hekafs/proxy --delete --yes
-  hfs_config apply --file ./motd /etc/hekafs/motd`,
+  hfs_config apply --file --mode 0600 - /etc/hekafs/db/password`,
 		)
 		.action(
 			context.wrapAction(async (source: string, path: string, flags: ApplyFlags) =>

@@ -1,8 +1,6 @@
 /** Sends a planned change to hekafsd as one transaction: the common part of apply, edit, undo, restore and init. */
-import {hostname} from 'node:os';
 import {type CommitLine} from '../../cluster/api/control-handlers.ts';
-import {scanTarget} from '../../deploy/plan/apply-plan.ts';
-import {type Grant} from '../../grants/grant.ts';
+import {scanTarget} from '../../deploy/plan/apply-scan.ts';
 import {type Proposal, listRequestedChanges, requireUnreserved} from '../../deploy/plan/proposal.ts';
 import {XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -14,14 +12,13 @@ import {compileExclusions} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {limitXattrs} from '../../store/transaction/stage.ts';
 import {type TransactionOutcome} from '../../store/transaction/transactions.ts';
-import {readLoginUid} from '../../system/posix/login.ts';
-import {formatUser, GRANT_PREFIX, GRANT_UID, lookUpAccount} from '../../system/util/accounts.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
-import {sanitizeText, escapeControls} from '../../system/util/terminal-text.ts';
+import {sanitizeText} from '../../system/util/terminal-text.ts';
 import {type CommandContext, runOperation, fetchLines} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
+import {identifyAuthor} from './author.ts';
 import {formatLogLine} from './log.ts';
 
 /** Each journal record of the transaction repeats the message. */
@@ -71,34 +68,6 @@ export const conflictError = async (
 			remedy: `Nothing was changed. ${remedy}`,
 		},
 	);
-};
-
-/**
- * Identifies the user on whose behalf this process runs as root: the login user, or else the one who ran sudo.
- * @returns `uid` is undefined for root itself, and for a name without an account.
- */
-export const findLoginUser = (): {readonly name: string; readonly uid: number | undefined} => {
-	const login = readLoginUid(process.pid);
-	if (login !== undefined) return {name: formatUser(login), uid: login};
-	const name = process.env['SUDO_USER'] ?? 'root';
-	const uid = name === 'root' ? 0 : Number(lookUpAccount('passwd', name).split(':')[2] ?? 0);
-	return {name, uid: uid === 0 ? undefined : uid};
-};
-
-/** Returns how the log begins the author of a grant's changes. */
-export const formatGrantAuthor = ({name}: Grant): string => `${GRANT_PREFIX}${name} `;
-
-/** Returns this machine's user as `user@host`. */
-export const describeLocalUser = (): string =>
-	`${process.getuid!() === 0 ? findLoginUser().name : formatUser(process.getuid!())}@${hostname()}`;
-
-const identifyAuthor = ({
-	holder,
-}: CommandContext): {readonly author: string; readonly login: number | undefined} => {
-	const author = holder
-		? `${formatGrantAuthor(holder.grant)}(${holder.request.author})`
-		: describeLocalUser();
-	return {author: sanitizeText(escapeControls(author)), login: holder ? GRANT_UID : findLoginUser().uid};
 };
 
 /** Returns `TransactionRequest.excluded` for the holder of a grant. Throws as `scanTarget`. */

@@ -3,7 +3,7 @@ import {type Command} from 'commander';
 import {type ControlBody} from '../../cluster/api/control-endpoints.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type HookReport} from '../../cluster/hook-reports.ts';
-import {type ChooseOwner} from '../../deploy/plan/apply-plan.ts';
+import {type ApplyTarget} from '../../deploy/plan/apply-plan.ts';
 import {chooseOwnerFor, requirePermitted} from '../../grants/deployer/permissions.ts';
 import {hidePrivateKey} from '../../deploy/plan/private-keys.ts';
 import {type Proposal} from '../../deploy/plan/proposal.ts';
@@ -100,14 +100,31 @@ export const requireGranted = async (
 	context: CommandContext,
 	report: StatusReport,
 	proposal: Proposal,
+	access?: 'deploy' | 'review',
 ): Promise<void> => {
 	if (context.holder !== undefined)
-		await requirePermitted(createPlanHost(context, report), context.holder.grant, proposal);
+		await requirePermitted(createPlanHost(context, report), context.holder.grant, proposal, access);
 };
 
-/** Returns `ChooseOwner` for the user. */
-export const getOwnerChoice = ({holder}: CommandContext): ChooseOwner | undefined =>
-	holder && chooseOwnerFor(holder.grant);
+/** Returns the part of an `ApplyTarget` that depends on the node and the user. */
+export const describeTarget = (
+	{holder}: CommandContext,
+	{mountpoint, quota}: StatusReport,
+): Omit<ApplyTarget, 'current'> => ({
+	root: mountpoint,
+	quota,
+	chooseOwner: holder && chooseOwnerFor(holder.grant),
+	isConfined: holder !== undefined,
+});
+
+/** Parses `--mode`. @throws HekafsError HEKAFS_USAGE. */
+export const parseMode = (text: string): number => {
+	if (/^0?[0-7]{3}$/.test(text)) return Number.parseInt(text, 8);
+	throw new HekafsError(
+		'HEKAFS_USAGE',
+		`invalid --mode '${text}': expected an octal number from 000 to 0777, such as 0600`,
+	);
+};
 
 /** Prints each warning on one line of standard error. */
 export const printWarnings = ({terminal}: CommandContext, warnings: readonly string[] = []): void => {

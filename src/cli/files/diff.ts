@@ -1,5 +1,6 @@
 /** `hfs_config diff`: compares a past state or a version of a file with the present or with another version. */
 import path from 'node:path';
+import {type Command} from 'commander';
 import {
 	DiffListing,
 	type DiffSide,
@@ -7,31 +8,45 @@ import {
 	describeEntry,
 	formatProposal,
 } from '../../deploy/plan/differences.ts';
+import {readPresentFile} from '../../deploy/plan/present-file.ts';
 import {type Proposal, readEntryContent} from '../../deploy/plan/proposal.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {displayPath, escapePath} from '../../store/journal/log.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {escapeContent} from '../../system/util/terminal-text.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
-import {fetchVersion, resolvePathArgument, openTreeFile, shortenHash, namesVersion} from './history.ts';
+import {
+	fetchVersion,
+	resolvePathArgument,
+	openTreeFile,
+	shortenHash,
+	namesVersion,
+	toTreePath,
+} from './history.ts';
 import {formatInexact} from '../../deploy/plan/past-files.ts';
 import {actionToJson, planPastRestore} from '../../deploy/plan/past-plan.ts';
 import {AT_HELP, resolveAt} from './past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {type Colour, type Paint, createPainter} from '../terminal.ts';
 import {createPlanHost} from './plan-host.ts';
+import {mayReadPrivate, releasePrivateContent} from './private-content.ts';
 
-const loadVersion = async (context: CommandContext, spec: string): Promise<DiffSide & {file: string}> => {
-	const {content, file, version} = await fetchVersion(context, spec);
+/** `privatePaths` is for `releasePrivateContent`. */
+type LoadedSide = DiffSide & {readonly privatePaths: readonly BytePath[]};
+
+const loadVersion = async (context: CommandContext, spec: string): Promise<LoadedSide & {file: string}> => {
+	const {content, file, version, privatePaths} = await fetchVersion(context, spec);
 	return {
 		label: `${escapePath(Buffer.from(version.path))}@${shortenHash(version.version)}`,
 		source: content,
 		file,
+		privatePaths,
 	};
 };
 
-const locateCurrent = async (context: CommandContext, given: string): Promise<DiffSide> => {
+const locateCurrent = async (context: CommandContext, given: string): Promise<LoadedSide> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
 	const label = toRootRelativePath(given, mountpoint);
 	using file = openTreeFile(context, mountpoint, given);
@@ -41,10 +56,13 @@ const locateCurrent = async (context: CommandContext, given: string): Promise<Di
 		throw new HekafsError('HEKAFS_REFUSED', `${path.join(mountpoint, label)} is not a regular file`, {
 			remedy: 'To print an earlier version, run: hfs_config show PATH@VERSION',
 		});
-	return {
-		label: escapePath(Buffer.from(label)),
-		source: stats === null ? Buffer.alloc(0) : file.read(),
-	};
+	const side = {label: escapePath(Buffer.from(label)), source: Buffer.alloc(0), privatePaths: []};
+	if (stats === null) return side;
+	// Only root may name a file through a symbolic link.
+	if (context.holder === undefined) return {...side, source: file.read()};
+	const own = toTreePath(given, mountpoint);
+	const {content, isPrivate} = readPresentFile(mountpoint, own);
+	return {...side, source: content, privatePaths: isPrivate ? [own] : []};
 };
 
 const LINE_COLOURS: Readonly<Record<string, Colour>> = {'-': 'red', '+': 'green', '@': 'cyan'};
@@ -61,10 +79,29 @@ const colourDiff = (diff: Buffer, paint: Paint): Buffer => {
 	return Buffer.from(lines.join('\n'), 'latin1');
 };
 
+export interface PlanFlags {
+	readonly diff?: boolean;
+}
+
+/** Adds the options of `PlanFlags`. */
+export const addPlanOptions = (command: Command): Command =>
+	command
+		.option(
+			'--diff',
+			'show the changed lines of files that are not private (default: only on a terminal, outside CI)',
+		)
+		.option('--no-diff', 'list only the changed paths');
+
 /** Prints a proposal as `formatProposal`, unless standard output is reserved for `--json`. */
-export const printProposal = ({json, terminal}: CommandContext, proposal: Proposal, root: string): void => {
+export const printProposal = (
+	{json, terminal}: CommandContext,
+	proposal: Proposal,
+	root: string,
+	{diff = terminal.outIsAttended === true}: PlanFlags,
+): void => {
 	const paint = createPainter(terminal.outColours);
-	if (!json()) terminal.out(formatProposal(proposal, root, diff => colourDiff(diff, paint)));
+	if (!json())
+		terminal.out(formatProposal(proposal, root, diff ? text => colourDiff(text, paint) : undefined));
 };
 
 /** Prints what has changed at or below a path since a time, which is what a restore would undo. */
@@ -78,16 +115,25 @@ const diffPast = async (context: CommandContext, given: string, at: string): Pro
 	const {out, outColours} = context.terminal;
 	const paint = createPainter(outColours && !context.json());
 	const listing = new DiffListing(diff => colourDiff(context.json() ? diff : escapeContent(diff), paint));
+	const [privateVersions, released] = [new Set(files.private), [] as BytePath[]];
 	for (const file of [...new Set(changes.map(change => change.path))].sort()) {
 		const [name, before, after] = [displayPath(file), past.get(file), current.get(file)];
 		const from = {label: `${name}\t${time}`, source: readEntryContent(files.directory, file, before)};
-		const to = {label: name, source: readEntryContent(report.mountpoint, file, after)};
+		const present = after?.kind === 'file' ? readPresentFile(report.mountpoint, file) : undefined;
+		const to = {label: name, source: present?.content ?? readEntryContent(report.mountpoint, file, after)};
 		const isSame = from.source.equals(to.source);
 		const states = [...new Set([describeEntry(before), describeEntry(after)])];
 		const note = isSame && states.length === 1 ? ', with other extended attributes or hard links' : '';
 		listing.addText(Buffer.from(`${paint('bold', `${name}: ${states.join(' -> ')}${note}`)}\n`));
+		const isPrivate = !isSame && (privateVersions.has(file) || present?.isPrivate === true);
+		if (isPrivate && !mayReadPrivate(context, file)) {
+			listing.addText(Buffer.from('The private content differs, and is not shown\n'));
+			continue;
+		}
+		if (isPrivate) released.push(file);
 		listing.addDiff(from, to);
 	}
+	await releasePrivateContent(context, 'diff', released);
 	const text = listing.finish();
 	if (context.json())
 		out(toJsonText({at: time, changes: changes.map(actionToJson), inexact, text: String(text)}));
@@ -130,7 +176,9 @@ Examples: all recent changes; the last change; since a version; two versions
 				);
 				const newSpec = second === undefined ? from.file : await resolvePathArgument(context, second);
 				const isVersion = second !== undefined && (await namesVersion(context, newSpec));
-				const diff = runDiff(from, await (isVersion ? loadVersion : locateCurrent)(context, newSpec));
+				const to = await (isVersion ? loadVersion : locateCurrent)(context, newSpec);
+				await releasePrivateContent(context, 'diff', [...from.privatePaths, ...to.privatePaths]);
+				const diff = runDiff(from, to);
 				const {out, outColours} = context.terminal;
 				out(
 					context.json()

@@ -1,19 +1,21 @@
 /** `hfs_config edit`: opens private copies of files in an editor, and commits them as one change. */
 import {spawnSync} from 'node:child_process';
-import {chmodSync, mkdirSync, writeFileSync} from 'node:fs';
+import {writeFileSync} from 'node:fs';
 import {type Draft} from '../../grants/deployer/protocol.ts';
 import {isGranted} from '../../grants/grant.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {type Proposal, readEntryContent} from '../../deploy/plan/proposal.ts';
-import {scanTree, fullPath, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {planFiles} from '../../deploy/plan/file-plan.ts';
+import {readPresentFile} from '../../deploy/plan/present-file.ts';
+import {type Proposal} from '../../deploy/plan/proposal.ts';
+import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, describeCauses, getErrorCode, HekafsError} from '../../system/errors.ts';
-import {getParentPath, isWithin, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {findCommonAncestor, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
-import {planApply, wrongTypeError, scanTarget} from '../../deploy/plan/apply-plan.ts';
+import {wrongTypeError, scanTarget} from '../../deploy/plan/apply-scan.ts';
 import {conflictError, requireWritable} from './commit.ts';
 import {
 	type DeployFlags,
@@ -23,35 +25,42 @@ import {
 	printText,
 	deploy,
 	printWarnings,
-	getOwnerChoice,
+	describeTarget,
+	parseMode,
 	requireGranted,
 } from './deploy.ts';
 import {listIrreversible} from '../../deploy/plan/limits.ts';
 import {createHolderEditor, hashContent, LocalEditor} from './editor.ts';
-import {printProposal} from './diff.ts';
+import {addPlanOptions, type PlanFlags, printProposal} from './diff.ts';
 import {resolvePathArgument} from './history.ts';
-import {listParents} from '../../deploy/plan/past-plan.ts';
 import {requireAccepted} from '../../deploy/plan/validate-proposal.ts';
 import {createPlanHost} from './plan-host.ts';
+import {releasePrivateContent} from './private-content.ts';
+
+interface EditFlags extends DeployFlags, PlanFlags {
+	readonly mode?: number;
+	readonly widen?: boolean;
+}
 
 /** The files as they are in the filesystem. A missing file has an empty content. */
 interface EditBase {
 	readonly current: TreeScan;
 	readonly contents: ReadonlyMap<BytePath, Buffer>;
+	readonly privatePaths: ReadonlySet<BytePath>;
 }
 
 const readBase = async (root: string, paths: readonly BytePath[], signal: AbortSignal): Promise<EditBase> => {
 	const [current, contents] = [new Map<BytePath, ScannedFile>(), new Map<BytePath, Buffer>()];
+	const privatePaths = new Set<BytePath>();
 	for (const path of paths) {
 		for (const entry of await scanTarget(root, path, signal)) current.set(...entry);
 		if ((current.get(path)?.kind ?? 'file') !== 'file') throw wrongTypeError(path, 'regular file');
-		contents.set(path, readEntryContent(root, path, current.get(path)));
+		const file = current.has(path) ? readPresentFile(root, path) : undefined;
+		contents.set(path, file?.content ?? Buffer.alloc(0));
+		if (file?.isPrivate === true) privatePaths.add(path);
 	}
-	return {current, contents};
+	return {current, contents, privatePaths};
 };
-
-const findCommonTop = (paths: readonly BytePath[]): BytePath =>
-	[...listParents(paths[0]!), paths[0]!].findLast(each => paths.every(path => isWithin(path, each)))!;
 
 /** Merges another writer's changes into a content with diff3(1), which marks the lines that both have changed. */
 const merge = (yours: Buffer, base: Buffer, current: Buffer): Buffer => {
@@ -88,9 +97,10 @@ const offerRetry = async ({terminal, signal}: CommandContext, error: unknown): P
  */
 const planEdit = async (
 	context: CommandContext,
-	{mountpoint: root, quota}: StatusReport,
+	report: StatusReport,
 	base: EditBase,
 	drafts: readonly Draft[],
+	flags: EditFlags,
 	copies: UnpackDirectory,
 ): Promise<Proposal> => {
 	const unmerged = drafts.find(({content}) => /^<{7} yours$/m.test(content.toString('latin1')));
@@ -99,28 +109,19 @@ const planEdit = async (
 			remedy: 'Nothing was changed.',
 		});
 	const [{signal}, edited] = [context, drafts.map(({path}) => path)];
-	const {current} = await readBase(root, edited, signal);
+	const {current} = await readBase(report.mountpoint, edited, signal);
 	const [before, now] = [base.current, current].map(tree =>
 		edited.map(path => tree.has(path) && formatStamp(tree.get(path)!)),
 	);
 	const changed = edited.filter((_, i) => before![i] !== now![i]);
 	if (changed.length > 0) throw await conflictError(context, changed, 'the editor was started');
-	using source = new UnpackDirectory();
-	for (const {path, content, mode} of drafts) {
-		mkdirSync(fullPath(source.tree, getParentPath(path)), {recursive: true});
-		writeFileSync(fullPath(source.tree, path), content);
-		chmodSync(fullPath(source.tree, path), mode);
-	}
-	const local = {directory: source.tree, top: '', entries: await scanTree(source.tree, {signal})} as const;
-	const target = {root, current, quota, chooseOwner: getOwnerChoice(context)};
-	const proposal = await planApply(local, target, {}, copies, signal);
-	return {...proposal, top: findCommonTop(edited), conflicts: 'paths'};
+	return planFiles(drafts, {...describeTarget(context, report), current}, flags, copies, signal);
 };
 
 const edit = async (
 	context: CommandContext,
 	given: readonly string[],
-	flags: DeployFlags,
+	flags: EditFlags,
 ): Promise<ExitCode> => {
 	const {signal, holder} = context;
 	const initial = await requireWritable(context, 'edit');
@@ -129,11 +130,18 @@ const edit = async (
 		given.map(async each => toRootRelativePath(await resolvePathArgument(context, each, 'deploy'), root)),
 	);
 	const paths = [...new Set(resolved)].map(each => toBytePath(Buffer.from(each)));
-	if (holder !== undefined && !isGranted(holder.grant, 'deploy', findCommonTop(paths)))
+	if (holder !== undefined && !isGranted(holder.grant, 'deploy', findCommonAncestor(paths)))
 		throw new HekafsError('HEKAFS_REFUSED', 'the files are in different directories of the grant', {
 			remedy: 'Edit the files of one directory at a time.',
 		});
-	let base = await readBase(root, paths, signal);
+	let released: ReadonlySet<BytePath> = new Set();
+	const readForEditor = async (): Promise<EditBase> => {
+		const present = await readBase(root, paths, signal);
+		await releasePrivateContent(context, 'edit', [...present.privatePaths.difference(released)]);
+		released = released.union(present.privatePaths);
+		return present;
+	};
+	let base = await readForEditor();
 	let drafts = [...base.contents].map(([path, content]): Draft => {
 		const mode = ((base.current.get(path)?.mode ?? 0o666) & 0o777) | 0o600;
 		return {path, content, mode};
@@ -143,10 +151,10 @@ const edit = async (
 	const commit = async (edited: readonly Draft[]): Promise<ExitCode> => {
 		const report = await requireWritable(context, 'edit');
 		using copies = new UnpackDirectory();
-		const proposal = await planEdit(context, report, base, edited, copies);
+		const proposal = await planEdit(context, report, base, edited, flags, copies);
 		await requireGranted(context, report, proposal);
 		await requireAccepted(createPlanHost(context, report), proposal);
-		printProposal(context, proposal, root);
+		printProposal(context, proposal, root, flags);
 		printWarnings(context, proposal.warnings);
 		printWarnings(context, listIrreversible(proposal, report.history));
 		const deployment = await deploy(context, report, proposal, 'edit', flags);
@@ -162,7 +170,7 @@ const edit = async (
 			if (edited.length === 0) break;
 			const code = await commit(edited).catch(async (error: unknown) => offerRetry(context, error));
 			if (code !== undefined) return code;
-			base = await readBase(root, paths, signal);
+			base = await readForEditor();
 			drafts = saved.map(({path, content, mode}) => ({
 				path,
 				mode,
@@ -173,7 +181,7 @@ const edit = async (
 		return reportDeployment(
 			context,
 			{changes: []},
-			await checkPresentContent(context, initial, findCommonTop(paths), flags),
+			await checkPresentContent(context, initial, findCommonAncestor(paths), flags),
 		);
 	} finally {
 		editor.close(isSaved);
@@ -182,9 +190,11 @@ const edit = async (
 
 /** Registers `hfs_config edit`. */
 export const registerEdit: RegisterCommand = (program, context) => {
-	addDeployOptions(program.command('edit'))
+	addDeployOptions(addPlanOptions(program.command('edit')))
 		.description('Edit files in $VISUAL or $EDITOR, and save them as one change')
 		.argument('<path...>', 'the files; a missing one is created unless it stays empty')
+		.option('--mode <octal>', 'the mode of the changed files, such as 0600', parseMode)
+		.option('--widen', 'let --mode and .hekafs-access give more users access to them')
 		.addHelpText(
 			'after',
 			`
@@ -196,6 +206,6 @@ Example: change a proxy's backends together with its routes
   hfs_config edit proxy/backends.cfg proxy/routes.cfg -m 'add the shop'`,
 		)
 		.action(
-			context.wrapAction(async (paths: readonly string[], flags: DeployFlags) => edit(context, paths, flags)),
+			context.wrapAction(async (paths: readonly string[], flags: EditFlags) => edit(context, paths, flags)),
 		);
 };

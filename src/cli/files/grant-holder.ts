@@ -4,7 +4,7 @@ import {readFileSync, readlinkSync} from 'node:fs';
 import {PassThrough} from 'node:stream';
 import {type Command} from 'commander';
 import {ACCESS_FILE} from '../../deploy/plan/access-file.ts';
-import {requireNoAcls, scanSourceEntries} from '../../deploy/plan/apply-plan.ts';
+import {requireNoAcls, scanSourceEntries} from '../../deploy/plan/apply-scan.ts';
 import {readExclusions} from '../../deploy/plan/exclusions.ts';
 import {type GrantSession} from '../../grants/client.ts';
 import {type Credential, loadCredential} from '../../grants/credential.ts';
@@ -19,8 +19,9 @@ import {type CommandContext, type RegisterCommand} from '../context.ts';
 import {readContent} from '../plugins/validate.ts';
 import {ignoreEvent} from '../terminal.ts';
 import {extractSource, isSourceDirectory, readSourceFile} from './apply-source.ts';
-import {describeLocalUser} from './commit.ts';
+import {describeLocalUser} from './author.ts';
 import {type DeployFlags, mayRollBack} from './deploy.ts';
+import {type PlanFlags} from './diff.ts';
 import {decodeDrafts, encodeDrafts, LocalEditor} from './editor.ts';
 import {currentDirectory} from './history.ts';
 
@@ -58,8 +59,9 @@ async function* readTree(
 	);
 }
 
-/** Returns the command line for a member of 0.6.0, which rolls back only on request, and lacks `--no-rollback`. */
-export const toExplicitArgs = (args: string[], verb: string, flags: DeployFlags): string[] => {
+/** Returns the command line for a member of 0.6.0, which rolls back only on request, and lacks `--no-rollback` and `--diff`. */
+export const toExplicitArgs = (typed: string[], verb: string, flags: DeployFlags & PlanFlags): string[] => {
+	const args = flags.diff === true ? typed.filter(arg => arg !== '--diff') : typed;
 	if (mayRollBack(flags)) return args.toSpliced(args.indexOf(verb) + 1, 0, '--rollback-on-failure');
 	return flags.rollback === false ? args.filter(arg => arg !== '--no-rollback') : args;
 };
@@ -84,14 +86,14 @@ class RemoteCommand {
 
 	/** Returns the exit code. An error on this machine ends the command, which has changed nothing while it asks. */
 	async run(): Promise<ExitCode> {
-		const {out, errStream, outColours, errIsTerminal, width} = this.#context.terminal;
+		const {out, errStream, outColours, outIsAttended = false, errIsTerminal, width} = this.#context.terminal;
 		const request: CommandRequest = {
 			args: toExplicitArgs(process.argv.slice(2), this.#command.name(), this.#command.opts()),
 			typedArgs: process.argv.slice(2),
 			author: describeLocalUser(),
 			cwd: currentDirectory(this.#context) ?? '/',
 			timeZone: getTimeZone(),
-			terminal: {outColours, errIsTerminal, width},
+			terminal: {outColours, outIsAttended, errIsTerminal, width},
 		};
 		this.#input.write(`${JSON.stringify(request)}\n`);
 		using _interrupts = ignoreEvent(process, 'SIGINT', name => this.#interrupt(name));

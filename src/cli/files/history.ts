@@ -10,7 +10,7 @@ import {confineArgument} from '../../grants/deployer/requests.ts';
 import {type Access} from '../../grants/grant.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {O} from '../../system/posix/files.ts';
-import {pathToBytes} from '../../system/util/byte-path.ts';
+import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {escapePath} from '../../store/journal/log.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
@@ -26,6 +26,7 @@ import {
 import {createNodeNamer} from '../find-node.ts';
 import {formatCount, formatSize} from '../../system/util/format.ts';
 import {fetchStatus} from '../inspect/status.ts';
+import {mayReadPrivate, releasePrivateContent, requireMayReadPrivate} from './private-content.ts';
 
 /** Abbreviates a version's SHA-256 for display. */
 export const shortenHash = (hash: string): string => hash.slice(0, 12);
@@ -41,6 +42,8 @@ const versionSchema = z.object({
 	path: z.string().default(''),
 	pathBytes: z.base64().default(''),
 	removed: z.boolean().default(false),
+	/** Only for the holder of a grant. */
+	isPrivate: z.boolean().optional(),
 	/** Absent for a version that a scan has found. `name` is the author of a grant's change, as in the log. */
 	author: z.object({node: z.string(), uid: z.int(), name: z.string().optional()}).optional(),
 });
@@ -131,6 +134,20 @@ const existsInTree = async (context: CommandContext, given: string): Promise<boo
 export const namesVersion = async (context: CommandContext, given: string): Promise<boolean> =>
 	/@([0-9a-f]{4,}|-\d+)$/i.test(given) &&
 	!(await existsInTree(context, await resolvePathArgument(context, given)));
+
+/** Returns the path of a resolved argument, relative to the root. */
+export const toTreePath = (given: string, mountpoint: string): BytePath =>
+	toBytePath(Buffer.from(toRootRelativePath(given, mountpoint)));
+
+/** Whether the user may see a version's hash, from which a password could be guessed offline. @param given As for `history`. */
+const maySeeHash = (context: CommandContext, given: string, {isPrivate, pathBytes}: FileVersion): boolean => {
+	if (isPrivate !== true) return true;
+	const path =
+		pathBytes === ''
+			? toTreePath(given, context.holder!.mountpoint)
+			: toBytePath(Buffer.from(pathBytes, 'base64'));
+	return mayReadPrivate(context, path);
+};
 
 /** What `hfs_config history` shows in addition to the stored versions. */
 interface HistoryAnnotations {
@@ -230,6 +247,7 @@ const resolveRelativeVersion = async (
 	using file = openTreeFile(context, mountpoint, given);
 	const earlier = versions.length - (matchesAnyVersion(file, versions.slice(-1)) ? 1 : 0);
 	const version = versions[earlier - stepsBack];
+	if (version?.isPrivate === true) requireMayReadPrivate(context, toTreePath(given, mountpoint));
 	if (version !== undefined) return version.version;
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
@@ -254,13 +272,18 @@ export const resolveVersionSpec = async (
 
 /**
  * Fetches a version with its content.
- * @returns `file` is the absolute path.
+ * @returns `file` is the absolute path. `privatePaths` is for `releasePrivateContent`.
  * @throws HekafsError as `resolveVersionSpec`; HEKAFS_REFUSED if there is no such version.
  */
 export const fetchVersion = async (
 	context: CommandContext,
 	spec: string,
-): Promise<{readonly version: FileVersion; readonly content: Buffer; readonly file: string}> => {
+): Promise<{
+	readonly version: FileVersion;
+	readonly content: Buffer;
+	readonly file: string;
+	readonly privatePaths: readonly BytePath[];
+}> => {
 	const {mountpoint} = (await fetchStatus(context)).report;
 	const lines: string[] = [];
 	await runOperation(context, '/v1/version', await resolveVersionSpec(context, spec), line =>
@@ -269,7 +292,8 @@ export const fetchVersion = async (
 	const version = parseResponse(lines.pop() ?? '', versionSchema);
 	// Cast: only root can serve this socket.
 	const pieces = lines.map(line => Buffer.from((JSON.parse(line) as {piece: string}).piece, 'base64'));
-	return {version, content: Buffer.concat(pieces), file: path.join(mountpoint, version.path)};
+	const privatePaths = version.isPrivate === true ? [toBytePath(Buffer.from(version.path))] : [];
+	return {version, content: Buffer.concat(pieces), file: path.join(mountpoint, version.path), privatePaths};
 };
 
 const annotateVersions = async (
@@ -305,10 +329,17 @@ export const registerHistory: RegisterCommand = (program, context) => {
 				const {out} = context.terminal;
 				const file = await resolvePathArgument(context, given);
 				if (context.json())
-					await runOperation(context, '/v1/history', {path: file}, line => out(`${line}\n`));
+					await runOperation(context, '/v1/history', {path: file}, line => {
+						const isShown =
+							context.holder === undefined || maySeeHash(context, file, parseResponse(line, versionSchema));
+						out(`${isShown ? line : JSON.stringify({...JSON.parse(line), version: null})}\n`);
+					});
 				else {
 					const versions = await fetchVersions(context, file);
-					out(formatHistory(versions, await annotateVersions(context, file, versions)));
+					const shown = versions.map(each =>
+						maySeeHash(context, file, each) ? each : {...each, version: 'private'},
+					);
+					out(formatHistory(shown, await annotateVersions(context, file, versions)));
 				}
 				return EXIT.ok;
 			}),
@@ -332,7 +363,8 @@ export const registerShow: RegisterCommand = (program, context) => {
 			context.wrapAction(async (spec: string) => {
 				const resolved = await resolvePathArgument(context, spec);
 				if (await existsInTree(context, resolved)) throw noVersionError(spec);
-				const {content, version} = await fetchVersion(context, resolved);
+				const {content, version, privatePaths} = await fetchVersion(context, resolved);
+				await releasePrivateContent(context, 'show', privatePaths);
 				printResult(context, {...version, content: content.toString('base64')}, content);
 				return EXIT.ok;
 			}),

@@ -2,18 +2,21 @@
 import {type PastTreeLine, type PathResult, type PlanHost} from '../../deploy/plan/host.ts';
 import {type PeerValidator} from '../../deploy/validators/peer-validators.ts';
 import {type NodeAccounts} from '../../deploy/plan/owners.ts';
+import {listGranted} from '../../grants/grant.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type CommandContext, fetchLines, runOperation} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {conflictError} from './commit.ts';
 import {parseLogLine} from './log.ts';
+import {mayReadPrivate} from './private-content.ts';
 import {proveTree} from './snapshot.ts';
 
 /** The casts are safe, because only root can serve the control socket. */
 export const createPlanHost = (context: CommandContext, report: StatusReport): PlanHost => ({
 	signal: context.signal,
 	report,
-	readable: context.holder?.grant.read,
+	readable: context.holder && listGranted(context.holder.grant, 'inspect'),
+	mayReadPrivate: path => mayReadPrivate(context, path),
 	nameNode: createNodeNamer(report),
 	proveTree: async () => proveTree(context, report.mountpoint),
 	async readPast(request, onLine) {

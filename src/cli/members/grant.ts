@@ -19,7 +19,7 @@ import {
 	type RegisterCommand,
 	runOperation,
 } from '../context.ts';
-import {findLoginUser} from '../files/commit.ts';
+import {findLoginUser} from '../files/author.ts';
 import {resolvePathArgument} from '../files/history.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {createPainter} from '../terminal.ts';

@@ -1,5 +1,5 @@
 /** `hfs_config validate`: runs this node's validators on a file without saving it. */
-import {chmodSync, createReadStream, mkdirSync, writeFileSync} from 'node:fs';
+import {createReadStream} from 'node:fs';
 import {basename, resolve} from 'node:path';
 import * as z from 'zod';
 import {VALIDATE_MAX_BYTES} from '../../deploy/plugins/size-limit.ts';
@@ -7,11 +7,10 @@ import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {sanitizeText} from '../../membership/decode.ts';
 import {listEnclosingDirectories} from '../../deploy/validators/tree-copy.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {fullPath, scanTree} from '../../store/backup/scan.ts';
 import {confineArgument} from '../../grants/deployer/requests.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
-import {getParentPath, toBytePath} from '../../system/util/byte-path.ts';
+import {toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {
 	type CommandContext,
@@ -20,7 +19,8 @@ import {
 	printResult,
 	parseResponse,
 } from '../context.ts';
-import {planApply, scanTarget} from '../../deploy/plan/apply-plan.ts';
+import {scanTarget} from '../../deploy/plan/apply-scan.ts';
+import {planFiles} from '../../deploy/plan/file-plan.ts';
 import {currentDirectory, resolvePathArgument} from '../files/history.ts';
 import {selectValidated, validateProposedTree} from '../../deploy/plan/validate-proposal.ts';
 import {createPlanHost} from '../files/plan-host.ts';
@@ -127,19 +127,13 @@ const runDirectoryValidators = async (
 		...listEnclosingDirectories(path),
 	]);
 	if (paths.length === 0) return [];
-	using draft = new UnpackDirectory();
-	mkdirSync(fullPath(draft.tree, getParentPath(path)), {recursive: true});
-	writeFileSync(fullPath(draft.tree, path), content);
-	chmodSync(fullPath(draft.tree, path), 0o644);
-	const entries = await scanTree(draft.tree, {signal});
 	using copies = new UnpackDirectory();
-	const proposal = await planApply(
-		{directory: draft.tree, top: '', entries, listed: new Set()},
-		{root, current: await scanTarget(root, path, signal)},
-		{},
-		copies,
-		signal,
-	);
+	const target = {
+		root,
+		current: await scanTarget(root, path, signal),
+		isConfined: context.holder !== undefined,
+	};
+	const proposal = await planFiles([{path, content}], target, {isDraft: true, widen: true}, copies, signal);
 	return replySchema.shape.validators.parse(
 		await validateProposedTree(createPlanHost(context, report), proposal, {paths, all: true}),
 	);
@@ -156,7 +150,7 @@ const validateFile = async (
 		const content = await readContent(file);
 		return {...(await runValidators(context, given, content)), content};
 	}
-	const path = displayPath(confineArgument(holder, 'deploy', given));
+	const path = displayPath(confineArgument(holder, 'review', given));
 	const content = await holder.ask({kind: 'content'}, signal)(contentSchema);
 	return {path, validators: [], content: Buffer.from(content, 'base64')};
 };
@@ -199,7 +193,7 @@ export const addValidate: RegisterCommand = (program, context) => {
 				const path =
 					options.as === undefined
 						? defaultTarget(context, file, mountpoint)
-						: await resolvePathArgument(context, options.as, 'deploy');
+						: await resolvePathArgument(context, options.as, 'review');
 				const {content, ...reply} = await validateFile(context, file, path);
 				reply.validators.push(...(await runDirectoryValidators(context, report, path, content)));
 				const result = overallResult(reply);

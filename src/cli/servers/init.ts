@@ -1,6 +1,7 @@
 /** `hfs_config init [--from DIR]`: populates an empty config filesystem. */
 import {chmodSync, mkdirSync, readdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
+import {listPrivateAncestors} from '../../deploy/plan/import-guard.ts';
 import {requireSameIds} from '../../deploy/plan/owners.ts';
 import {type InitialFile} from '../../heal/initial-tree.ts';
 import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
@@ -9,7 +10,8 @@ import {escapePath} from '../../store/journal/log.ts';
 import {EXIT, HekafsError, getErrorCode, type ExitCode} from '../../system/errors.ts';
 import {parsePath} from '../../daemon/settings/config-values.ts';
 import {type RegisterCommand, type CommandContext, fetchLines, printMessage} from '../context.ts';
-import {planApply, requireNoAcls, scanSource} from '../../deploy/plan/apply-plan.ts';
+import {planApply} from '../../deploy/plan/apply-plan.ts';
+import {requireNoAcls, scanSource} from '../../deploy/plan/apply-scan.ts';
 import {commitProposal, requireWritable} from '../files/commit.ts';
 import {requireAccepted} from '../../deploy/plan/validate-proposal.ts';
 import {formatCount} from '../../system/util/format.ts';
@@ -33,7 +35,12 @@ const requireEmpty = (root: string): void => {
 	if (names.length > 0) throw populatedError(names.sort());
 };
 
-const init = async (context: CommandContext, from: string | undefined): Promise<ExitCode> => {
+interface InitFlags {
+	readonly from?: string;
+	readonly widen?: boolean;
+}
+
+const init = async (context: CommandContext, {from, widen = false}: InitFlags): Promise<ExitCode> => {
 	const {signal} = context;
 	const target = {root: (await fetchStatus(context)).report.mountpoint, top: ''} as const;
 	const given = from === undefined ? undefined : await scanSource(from, target, signal);
@@ -56,11 +63,14 @@ const init = async (context: CommandContext, from: string | undefined): Promise<
 	// Whatever another node creates from now on is a conflict.
 	const current = await scanTree(root, {signal, includes: () => false});
 	using copies = new UnpackDirectory();
-	const source = given ?? (await scanSource(builtIn.tree, target, signal));
+	const source =
+		given === undefined
+			? await scanSource(builtIn.tree, target, signal)
+			: {...given, guards: listPrivateAncestors(given.directory)};
 	const proposal = await planApply(
 		source,
 		{root, current, quota: report.quota},
-		{perms: true, owner: given !== undefined},
+		{perms: true, owner: given !== undefined, widen: widen || given === undefined},
 		copies,
 		signal,
 	);
@@ -84,9 +94,10 @@ export const registerInit: RegisterCommand = (program, context) => {
 		.command('init')
 		.description('Populate an empty filesystem with the initial files; refused if it is already populated')
 		.option('--from <dir>', 'copy this directory instead of the built-in tree', parsePath)
+		.option('--widen', 'import the files of a private directory, although more users can then read them')
 		.addHelpText(
 			'after',
 			'\nExample: import an existing configuration\n  hfs_config init --from /root/config',
 		)
-		.action(context.wrapAction(async (options: {from?: string}) => init(context, options.from)));
+		.action(context.wrapAction(async (flags: InitFlags) => init(context, flags)));
 };

@@ -26,6 +26,8 @@ const base64Length = (bytes: number): number => Math.ceil(bytes / 3) * 4;
 const path = nonEmpty;
 /** A prefix of the content's SHA-256, in hex. */
 const version = nonEmpty;
+/** For the holder of a grant: whether each version gets `isPrivate`; see `findPrivateVersions`. */
+const marksPrivate = z.boolean().optional();
 /** The server whose replicas win if version vectors cannot decide; undefined to apply `--split-brain`. */
 const keep = node.optional();
 
@@ -143,9 +145,17 @@ export const CONTROL_ENDPOINTS = {
 		}),
 	},
 	/** Streams the stored versions of a file, one JSON object per line. */
-	'/v1/history': {handler: 'control.history', request: z.object({path})},
+	'/v1/history': {handler: 'control.history', request: z.object({path, marksPrivate})},
 	/** Sends the content of a version as lines `{"piece": BASE64}`, and then the version. */
-	'/v1/version': {handler: 'control.version', request: z.object({path, version})},
+	'/v1/version': {
+		handler: 'control.version',
+		request: z.object({
+			path,
+			version,
+			marksPrivate, /** Whether to select only among the public versions. */
+			isPublicOnly: z.boolean().optional(),
+		}),
+	},
 	/** Streams a path as it was in the past, one `PastTreeLine` per line. */
 	'/v1/past-tree': {
 		handler: 'control.pastTree',
@@ -158,6 +168,7 @@ export const CONTROL_ENDPOINTS = {
 				z.object({timeMs: counterSchema, node: node.exactOptional()}),
 			]),
 			omitsUnchanged: z.boolean().optional(),
+			marksPrivate,
 		}),
 	},
 	/** Plans or runs a purge, and sends one `PurgeLine` per line. */

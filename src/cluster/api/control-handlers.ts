@@ -406,7 +406,7 @@ export class DaemonControl implements Service<'control'> {
 
 	async history(request: ControlRequest<'/v1/history'>, context: ControlContext): Promise<ControlResult> {
 		await this.#waitForSwitch(context);
-		await new HistoryQueries(this.#options).sendVersions(request.path, context);
+		await new HistoryQueries(this.#options).sendVersions(request, context);
 		return {text: ''};
 	}
 

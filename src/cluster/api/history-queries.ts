@@ -16,6 +16,7 @@ import {
 	alignToRequest,
 	selectUnchanged,
 } from '../../store/history/past-tree.ts';
+import {findPrivateVersions} from '../../store/history/private-versions.ts';
 import {
 	toWallTime,
 	resolveWallTime,
@@ -51,7 +52,20 @@ const noHistoryError = (path: BytePath): HekafsError =>
 		remedy: 'For the limits of the history, run: hfs_config status. To see all changes, run: hfs_config log',
 	});
 
-const versionToJson = ({hash, wallMs, origin, attributes, content}: HashedVersion) => ({
+type MarkedVersion = HashedVersion & {readonly isPrivate?: boolean};
+
+/** Adds `isPrivate` if a request asks for it. */
+const markPrivate = (
+	{timelines}: HistoryView,
+	versions: readonly HashedVersion[],
+	{marksPrivate}: {readonly marksPrivate?: boolean | undefined},
+): readonly MarkedVersion[] => {
+	if (marksPrivate !== true) return versions;
+	const isPrivate = findPrivateVersions(timelines);
+	return versions.map(each => ({...each, isPrivate: isPrivate(each.path, each.inode, each.untilMs)}));
+};
+
+const versionToJson = ({hash, wallMs, origin, attributes, content, isPrivate}: MarkedVersion) => ({
 	version: hash,
 	time: formatTime(wallMs),
 	counter: origin.counter,
@@ -59,19 +73,32 @@ const versionToJson = ({hash, wallMs, origin, attributes, content}: HashedVersio
 	mode: attributes.mode & 0o7777,
 	uid: attributes.uid,
 	gid: attributes.gid,
+	isPrivate,
 	...(origin.uid !== undefined && {author: {node: origin.node, uid: origin.uid}}),
 });
 
 /**
  * Selects the newest version whose hash starts with a prefix of at least four digits.
+ * @param isPublicOnly Whether a private version counts as missing. Another answer would reveal its hash digit by digit.
  * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
  */
-const selectVersion = <T extends {readonly hash: string}>(versions: readonly T[], prefix: string): T => {
-	const matching = versions.filter(({hash}) => prefix.length >= MIN_DIGITS && hash.startsWith(prefix));
+const selectVersion = (
+	versions: readonly MarkedVersion[],
+	prefix: string,
+	isPublicOnly = false,
+): MarkedVersion => {
+	const matching = versions.filter(
+		({hash, isPrivate}) =>
+			prefix.length >= MIN_DIGITS && hash.startsWith(prefix) && (!isPublicOnly || isPrivate === false),
+	);
 	const chosen = matching.at(-1);
 	const remedy = 'List the versions with: hfs_config history PATH';
 	if (chosen === undefined)
-		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is not in the history`, {remedy});
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`version '${prefix}' is not in the history${isPublicOnly ? ', or is private' : ''}`,
+			{remedy},
+		);
 	if (matching.some(({hash}) => hash !== chosen.hash))
 		throw new HekafsError('HEKAFS_REFUSED', `version '${prefix}' is ambiguous`, {remedy});
 	return chosen;
@@ -102,6 +129,16 @@ const buildVersionTree = ({timelines}: HistoryView, version: HashedVersion): Pas
 	return {entries: [...directories, file], inexact: [], gaps: []};
 };
 
+/** Lists the private files of a past tree. The version of one that was being written is older than the time. */
+const listPrivate = ({timelines}: HistoryView, {entries}: PastTree, timeMs: number): BytePath[] => {
+	const isPrivate = findPrivateVersions(timelines);
+	return entries.flatMap(({path, inode, content, attributes}) =>
+		content !== undefined && ((attributes.mode & 0o004) === 0 || isPrivate(path, inode, timeMs))
+			? [path]
+			: [],
+	);
+};
+
 /** Dependencies of `HistoryQueries`. */
 export interface HistoryQuerySources {
 	readonly history: History;
@@ -121,16 +158,17 @@ export class HistoryQueries {
 	 * Sends one JSON object per version, oldest first. For a directory, sends the newest version of each file below it,
 	 * with a printable `path` and the base64 `pathBytes`.
 	 */
-	async sendVersions(given: string, {line}: ControlContext): Promise<void> {
-		const top = this.#resolve(given);
+	async sendVersions(request: ControlRequest<'/v1/history'>, {line}: ControlContext): Promise<void> {
+		const top = this.#resolve(request.path);
 		const rows = await this.#sources.history.readSettled(top, LISTING_WAIT_MS, async view => {
 			const all = listPathVersions(view.timelines, top);
 			if (all.length === 0) throw noHistoryError(top);
 			// The path may have been a file at one time and a directory at another. The more recent change decides.
-			if (all.at(-1)!.path === top) return (await listFileVersions(view, all, top)).map(versionToJson);
+			if (all.at(-1)!.path === top)
+				return markPrivate(view, await listFileVersions(view, all, top), request).map(versionToJson);
 			const newest = new Map(all.flatMap(version => (version.path === top ? [] : [[version.path, version]])));
-			return (await addHashes(view, newest.values()))
-				.sort((a, b) => (a.path < b.path ? -1 : 1))
+			return markPrivate(view, await addHashes(view, newest.values()), request)
+				.toSorted((a, b) => (a.path < b.path ? -1 : 1))
 				.map(version => ({
 					...versionToJson(version),
 					path: displayPath(version.path),
@@ -151,7 +189,7 @@ export class HistoryQueries {
 	async sendVersion(request: ControlRequest<'/v1/version'>, {line}: ControlContext): Promise<void> {
 		const path = this.#resolve(request.path);
 		const {version, content} = await this.#sources.history.read(LISTING_WAIT_MS, async view => {
-			const found = await this.#findVersion(view, path, request.version);
+			const found = await this.#findVersion(view, path, request);
 			return {version: found, content: await view.loader.read(found.content)};
 		});
 		if (content === undefined)
@@ -187,16 +225,15 @@ export class HistoryQueries {
 		let attempts = 0;
 		const lines = await history.read(EXACT_WAIT_MS, async view => {
 			if (attempts++ > 0) await send({kind: 'restart'});
-			const version = 'version' in at ? await this.#findVersion(view, path, at.version) : undefined;
+			const version = 'version' in at ? await this.#findVersion(view, path, at) : undefined;
 			const {timeMs, isRepeated} =
 				'version' in at
 					? {timeMs: Math.ceil(version!.timeMs), isRepeated: false}
 					: await this.#resolveTime(view, at, requestMs);
 			const periods = [...view.timelines.periods, history.clock.describePeriod()];
 			const toWall = (clusterMs: number): number => toWallTime({periods}, clusterMs);
-			const tree = version
-				? buildVersionTree(view, version)
-				: buildPastTree(view.timelines, path, alignToRequest(view.timelines, timeMs));
+			const treeMs = version ? timeMs : alignToRequest(view.timelines, timeMs);
+			const tree = version ? buildVersionTree(view, version) : buildPastTree(view.timelines, path, treeMs);
 			const present = buildPastTree(view.timelines, path, Infinity);
 			const unchanged = request.omitsUnchanged === true ? selectUnchanged(tree, present) : undefined;
 			const inexact = [...tree.inexact];
@@ -215,6 +252,9 @@ export class HistoryQueries {
 			];
 			return [
 				...inexact.map(each => ({kind: 'inexact', ...each}) as const),
+				...(request.marksPrivate === true ? listPrivate(view, tree, treeMs) : []).map(
+					each => ({kind: 'private', path: each}) as const,
+				),
 				...unsaved.map(each => ({kind: 'unsaved', ...each}) as const),
 				...listLinkedOutside(view.timelines, path, version ? Infinity : timeMs).map(
 					each => ({kind: 'linked', path: each}) as const,
@@ -249,10 +289,18 @@ export class HistoryQueries {
 		return toBytePath(Buffer.from(toRootRelativePath(given, this.#sources.mountpoint)));
 	}
 
-	async #findVersion(view: HistoryView, path: BytePath, prefix: string): Promise<HashedVersion> {
+	async #findVersion(
+		view: HistoryView,
+		path: BytePath,
+		request: Omit<ControlRequest<'/v1/version'>, 'path'>,
+	): Promise<MarkedVersion> {
 		const versions = await listFileVersions(view, listPathVersions(view.timelines, path), path);
 		if (versions.length === 0) throw noHistoryError(path);
-		return selectVersion(versions, prefix.toLowerCase());
+		return selectVersion(
+			markPrivate(view, versions, request),
+			request.version.toLowerCase(),
+			request.isPublicOnly,
+		);
 	}
 
 	/** @param requestMs When the request arrived, as `monotonicMs`. */

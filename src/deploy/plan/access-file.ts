@@ -1,4 +1,5 @@
 /** The syntax of `.hekafs-access`, which declares owners and modes (docs/reference/DEPLOYMENTS.md). Pure. */
+import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {splitLines} from '../../system/util/settings.ts';
 import {type DeclaredAccount} from './owners.ts';
 
@@ -59,3 +60,10 @@ export const listNamedOwners = ({user, group}: AccessLine): Array<Omit<DeclaredA
 			['group', group],
 		] as const
 	).flatMap(([database, name]) => (name === undefined || /^\d+$/.test(name) ? [] : [{database, name}]));
+
+/** Returns the line that declares the mode of one file, for the rules of a directory above it. */
+export const formatAccessLine = (directory: BytePath, path: BytePath, mode: string): string => {
+	const relative = pathToBytes(path).toString('utf8', directory === '' ? 0 : directory.length + 1);
+	// A wildcard stands for each character that has a meaning in a line, or that a terminal would not show.
+	return `/${relative.replaceAll(/[^\p{L}\p{M}\p{N}/._@%+=~-]/gu, each => '?'.repeat(each.length))} ${mode}`;
+};

@@ -6,9 +6,12 @@ import path from 'node:path';
 import {type ScannedFile} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {escapeContent} from '../../system/util/terminal-text.ts';
+import {recognizeSecret, type SecretKind} from './credentials.ts';
 import {isPublicIn} from './exposure.ts';
 import {formatAction} from './past-plan.ts';
+import {readPresentFile} from './present-file.ts';
 import {hasPrivateKey} from './private-keys.ts';
 import {type Proposal, readEntryContent} from './proposal.ts';
 
@@ -132,37 +135,59 @@ const formatAddition = (label: string, content: Buffer): Buffer =>
 				Buffer.from(`+${content.toString('latin1').replace(/\n$/, '').replaceAll('\n', '\n+')}\n`, 'latin1'),
 			]);
 
+/** Returns the two contents of a written entry, or the note that replaces them. Throws the system error. */
+const readContents = (
+	{current, proposed, source, privateVersions}: Proposal,
+	root: string,
+	file: BytePath,
+):
+	| {readonly from: Buffer; readonly to: Buffer}
+	| 'private content'
+	| `${SecretKind} that every user can read` => {
+	const [before, after] = [current.get(file), proposed.get(file)];
+	if (!isPublicIn([proposed, current], file)) return 'private content';
+	const to = readEntryContent(source, file, after);
+	const secret = after!.kind === 'file' ? recognizeSecret(file, to) : undefined;
+	if (secret !== undefined) return `${secret} that every user can read`;
+	if (privateVersions?.has(file) === true || (before !== undefined && !isPublicIn([current], file)))
+		return 'private content';
+	if (before?.kind !== 'file') return {from: readEntryContent(root, file, before), to};
+	const {content: from, isPrivate} = readPresentFile(root, file);
+	return isPrivate || recognizeSecret(file, from) !== undefined ? 'private content' : {from, to};
+};
+
 /**
- * Lists a proposal's changes, with a unified diff of each written file. The output of a deployment often ends up in a
- * log, so it omits private keys, and contents that not every user can read.
+ * Lists a proposal's changes. The output of a deployment often ends up in a log, so it never has a recognized secret, or
+ * a content that not every user can read.
  * @param root The mount point.
+ * @param colour If given, each written file gets a unified diff, to which this is applied.
  */
 export const formatProposal = (
-	{changes, current, proposed, source}: Proposal,
+	proposal: Proposal,
 	root: string,
-	colour: (diff: Buffer) => Buffer,
+	colour?: (diff: Buffer) => Buffer,
 ): Buffer => {
-	const format = (diff: Buffer): Buffer => colour(escapeContent(diff));
+	const format = (diff: Buffer): Buffer => colour!(escapeContent(diff));
 	const listing = new DiffListing(format);
-	for (const change of changes) {
-		const {what, path: file} = change;
-		const [label, before, after] = [displayPath(file), current.get(file), proposed.get(file)];
+	for (const change of proposal.changes) {
+		const {what, kind, path: file} = change;
+		const [label, before, after] = [
+			displayPath(file),
+			proposal.current.get(file),
+			proposal.proposed.get(file),
+		];
 		const states = [...new Set([before, after].flatMap(entry => (entry ? describeEntry(entry) : [])))];
-		const isPublic =
-			what !== 'remove' &&
-			isPublicIn([proposed, current], file) &&
-			(before === undefined || isPublicIn([current], file));
-		const contents = isPublic
-			? [readEntryContent(root, file, before), readEntryContent(source, file, after)]
-			: undefined;
-		const isShown = contents !== undefined && !contents.some(hasPrivateKey);
 		const notes = what === 'make' || states.length > 1 ? [states.join(' -> ')] : [];
-		if (!isShown && (isPublic || (what === 'replace' && notes.length === 0))) notes.push('private content');
+		const contents =
+			what === 'remove' || kind === 'directory' ? undefined : readContents(proposal, root, file);
+		// A mode among the notes shows by itself that the content is private.
+		if (typeof contents === 'string' && (contents !== 'private content' || notes.length === 0))
+			notes.push(contents);
 		const note = notes.length > 0 ? ` (${notes.join(', ')})` : '';
 		listing.addText(Buffer.from(`${formatAction(change).trimEnd()}${note}\n`));
-		if (!isShown || after?.kind === 'directory') continue;
-		if (before === undefined) listing.addText(format(formatAddition(label, contents[1]!)));
-		else listing.addDiff({label, source: contents[0]!}, {label, source: contents[1]!});
+		if (colour === undefined || typeof contents !== 'object') continue;
+		if (before === undefined) listing.addText(format(formatAddition(label, contents.to)));
+		else listing.addDiff({label, source: contents.from}, {label, source: contents.to});
 	}
 	return listing.finish();
 };

@@ -29,6 +29,19 @@ export const isPublicIn = (trees: readonly TreeScan[], path: BytePath): boolean 
 	);
 };
 
+type DirectoryAccess = Pick<ScannedFile, 'mode' | 'uid' | 'gid'>;
+
+/** Whether a directory lets a user pass whom another one stops. Root passes both. */
+const admitsMore = (one: DirectoryAccess, other: DirectoryAccess): boolean => {
+	if ((other.mode & 0o001) !== 0) return false;
+	const admitsGroup = (one.mode & 0o010) !== 0 && !(one.gid === other.gid && (other.mode & 0o010) !== 0);
+	return (one.mode & 0o001) !== 0 || admitsGroup || (one.uid !== 0 && one.uid !== other.uid);
+};
+
+/** Whether the directories of a copy stop all users whom a directory of the original has stopped. */
+export const isProtectedLike = (copy: readonly DirectoryAccess[], original: DirectoryAccess): boolean =>
+	copy.some(directory => !admitsMore(directory, original));
+
 type Modes = Pick<Proposal, 'changes' | 'proposed' | 'current'>;
 
 /** Describes each existing entry that group or others could newly read, write or search. */
@@ -42,7 +55,9 @@ export const listWiderModes = ({changes, proposed, current}: Modes): string[] =>
 			: [`${displayPath(path)}: ${before.mode.toString(8)} -> ${after.mode.toString(8)}`];
 	});
 
-const describeAccess = ({mode, uid, gid}: ScannedFile): string => `${mode.toString(8)} ${uid}:${gid}`;
+/** Formats a mode and an owner. */
+export const describeAccess = ({mode, uid, gid}: DirectoryAccess): string =>
+	`${mode.toString(8)} ${uid}:${gid}`;
 
 /** Describes each directory that has protected the restored entries, and has been opened since. */
 const listOpenedParents = ({changes, current}: Modes, past: TreeScan): string[] => {

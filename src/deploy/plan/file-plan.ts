@@ -1,16 +1,23 @@
-/** Plans the change of a single file, for `hfs_config apply`. */
+/** Plans the change of single files, for `hfs_config apply`, `edit` and `validate`. */
 import {createHash} from 'node:crypto';
-import {chmodSync, chownSync, copyFileSync, mkdirSync} from 'node:fs';
-import {fullPath, type ScannedFile, scanTree, type TreeScan} from '../../store/backup/scan.ts';
+import {chmodSync, chownSync, mkdirSync, writeFileSync} from 'node:fs';
+import {fullPath, scanTree, type TreeScan} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
-import {type BytePath, getParentPath} from '../../system/util/byte-path.ts';
-import {type CopyFlags, planApply} from './apply-plan.ts';
+import {type BytePath, findCommonAncestor, getParentPath} from '../../system/util/byte-path.ts';
+import {type EntryAccess, readAccessRules} from './access-rules.ts';
+import {type ApplyTarget, type CopyFlags, planApply} from './apply-plan.ts';
 import {type Proposal, readEntryContent} from './proposal.ts';
 
 /** A local file. `access` is undefined if it has come through a pipe. */
 export interface SourceFile {
 	readonly file: string;
-	readonly access: Pick<ScannedFile, 'mode' | 'uid' | 'gid'> | undefined;
+	readonly access: EntryAccess | undefined;
+}
+
+/** The new content of a path. The owner counts only with `--owner`. */
+interface FileDraft extends Partial<EntryAccess> {
+	readonly path: BytePath;
+	readonly content: Buffer;
 }
 
 /** Returns the SHA-256 of a file, which is also its version in the history; `absent` if there is none. */
@@ -21,25 +28,29 @@ export const digestFile = (root: string, path: BytePath, current: TreeScan): str
 				.digest('hex')
 		: 'absent';
 
-/**
- * Plans to give a path the content of a local file. Only a change of that path is a conflict. Throws as `planApply`.
- * @param target `current` is from `scanTarget`.
- */
-export const planFile = async (
-	{file, access}: SourceFile,
-	{path, ...target}: Parameters<typeof planApply>[1] & {readonly path: BytePath},
+/** Plans to give some paths new contents. Only a change of these paths is a conflict. Throws as `planApply`. */
+export const planFiles = async (
+	drafts: readonly FileDraft[],
+	target: ApplyTarget,
 	flags: CopyFlags,
 	into: UnpackDirectory,
 	signal: AbortSignal,
 ): Promise<Proposal> => {
-	using draft = new UnpackDirectory();
-	const copy = fullPath(draft.tree, path);
-	mkdirSync(fullPath(draft.tree, getParentPath(path)), {recursive: true});
-	copyFileSync(file, copy);
-	if (flags.owner === true && access !== undefined) chownSync(copy, access.uid, access.gid);
-	chmodSync(copy, access?.mode ?? 0o644);
-	const entries = await scanTree(draft.tree, {signal});
-	const source = {directory: draft.tree, top: '', entries, listed: new Set<BytePath>()} as const;
-	const proposal = await planApply(source, target, access === undefined ? {} : flags, into, signal);
-	return {...proposal, top: path, conflicts: 'paths'};
+	using local = new UnpackDirectory();
+	for (const {path, content, mode = 0o644, uid = -1, gid = -1} of drafts) {
+		const copy = fullPath(local.tree, path);
+		mkdirSync(fullPath(local.tree, getParentPath(path)), {recursive: true});
+		writeFileSync(copy, content);
+		if (flags.owner === true) chownSync(copy, uid, gid);
+		chmodSync(copy, mode);
+	}
+	const source = {
+		directory: local.tree,
+		name: '',
+		top: '',
+		entries: await scanTree(local.tree, {signal}),
+	} as const;
+	const rules = await readAccessRules({...source, root: target.root}, source.entries);
+	const proposal = await planApply({...source, rules, hasSingleFiles: true}, target, flags, into, signal);
+	return {...proposal, top: findCommonAncestor(drafts.map(({path}) => path)), conflicts: 'paths'};
 };

@@ -49,6 +49,8 @@ export type PastTreeLine =
 	| ({readonly kind: 'inexact' | 'unsaved'} & InexactPath)
 	/** A file with a hard link outside the requested path: at that time, or at present for a version. */
 	| {readonly kind: 'linked'; readonly path: BytePath}
+	/** For the holder of a grant: a file whose version is private; see `findPrivateVersions`. */
+	| {readonly kind: 'private'; readonly path: BytePath}
 	/** The last line. */
 	| ({readonly kind: 'summary'} & PastTreeSummary);
 
@@ -89,6 +91,8 @@ export interface PlanHost {
 	readonly report: StatusReport;
 	/** The directories that the user may read, if the user is not root. */
 	readonly readable?: readonly BytePath[] | undefined;
+	/** Whether the user may read a file there even if not every local user can. */
+	readonly mayReadPrivate: (path: BytePath) => boolean;
 	readonly nameNode: (uuid: string) => string;
 	/** Returns the present tree, for reading much of it. */
 	readonly proveTree: () => Promise<TreeAccess>;

@@ -163,6 +163,8 @@ export interface PastFiles extends PastTreeSummary, Disposable {
 	readonly unsaved: readonly InexactPath[];
 	/** The files with a hard link outside the path. */
 	readonly linked: readonly BytePath[];
+	/** For the holder of a grant: the files whose versions are private. */
+	readonly private: readonly BytePath[];
 }
 
 /**
@@ -173,7 +175,12 @@ export interface PastFiles extends PastTreeSummary, Disposable {
 export const fetchPastFiles = async (host: PlanHost, request: PastRequest): Promise<PastFiles> => {
 	const temporary = new UnpackDirectory();
 	let builder = new TreeBuilder(temporary.tree);
-	const lists = {inexact: [] as InexactPath[], unsaved: [] as InexactPath[], linked: [] as BytePath[]};
+	const lists = {
+		inexact: [] as InexactPath[],
+		unsaved: [] as InexactPath[],
+		linked: [] as BytePath[],
+		private: [] as BytePath[],
+	};
 	let summary: PastTreeSummary | undefined;
 	let failure: unknown;
 	const attempt = (step: () => void): void => {
@@ -192,7 +199,7 @@ export const fetchPastFiles = async (host: PlanHost, request: PastRequest): Prom
 					builder.clear();
 					builder = new TreeBuilder(temporary.tree);
 				} else if (line.kind === 'summary') summary = line;
-				else if (line.kind === 'linked') lists.linked.push(line.path);
+				else if (line.kind === 'linked' || line.kind === 'private') lists[line.kind].push(line.path);
 				else lists[line.kind].push(line);
 			}),
 		);

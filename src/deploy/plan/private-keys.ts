@@ -2,10 +2,6 @@
 
 /** Enough for a header and the start of a key. */
 const WINDOW_BYTES = 200;
-/** Enough to tell two keys apart. */
-const KEY_BYTES = 1024;
-/** Base64, whose first line is the same for many keys; a key of one word; or the text up to the end of the armour. */
-const KEY_TEXT = /^(?:LS0t[\w+/\s]+|AGE-\S+|.*?(?=-END |$))/s;
 
 /**
  * A header of RFC 7468, OpenSSH, OpenPGP, ssh.com or OpenVPN. The end of the line or a key must follow, because a script
@@ -23,22 +19,13 @@ const FORMATS: Readonly<Record<string, (text: string) => boolean>> = {
 	'AGE-SECRET-KEY-1': text => /^[A-Z\d-]{74}/.test(text),
 };
 
-/** Yields the offset of each key. */
-function* findKeys(content: Buffer): Generator<number, void> {
+/** Whether a content has a private key anywhere, as after a certificate or in a string. */
+export const hasPrivateKey = (content: Buffer): boolean => {
 	for (const [start, isKey] of Object.entries(FORMATS))
 		for (let at = content.indexOf(start); at >= 0; at = content.indexOf(start, at + 1))
-			if (isKey(content.toString('latin1', at, at + WINDOW_BYTES))) yield at;
-}
-
-/** Whether a content has a private key anywhere, as after a certificate or in a string. */
-export const hasPrivateKey = (content: Buffer): boolean => findKeys(content).next().done !== true;
-
-/** Whether a content has a private key that its former version lacks. */
-export const hasNewPrivateKey = (content: Buffer, former: Buffer): boolean =>
-	[...findKeys(content)].some(at => {
-		const [key] = KEY_TEXT.exec(content.toString('latin1', at, at + KEY_BYTES))!;
-		return !former.includes(key, 0, 'latin1');
-	});
+			if (isKey(content.toString('latin1', at, at + WINDOW_BYTES))) return true;
+	return false;
+};
 
 /** Returns the output of a validator or hook, unless it quotes a private key. */
 export const hidePrivateKey = (output: string): string =>

@@ -27,6 +27,8 @@ export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 
 	readonly exposing?: readonly BytePath[];
 	/** The paths in `left` of which a rollback has no copy. */
 	readonly unreadable?: readonly BytePath[];
+	/** Of an undo by the holder of a grant, who has supplied none of the contents: the private ones. */
+	readonly privateVersions?: ReadonlySet<BytePath>;
 	/** Whether it reverts a change of the grant that commits it. */
 	readonly isOwnReversal?: boolean;
 	/** What the user should know, although it stops nothing. */

@@ -356,6 +356,7 @@ export const planUndo = async (
 			left,
 			lost,
 			exposing,
+			privateVersions: new Set(files.private),
 			source: files.directory,
 			proposed,
 			current: scan,

@@ -33,11 +33,9 @@ const REREADINGS: ReadonlyArray<(pattern: string) => readonly string[]> = [
 			pattern.replaceAll(/[@+]?\(([^()]*)\)/g, (_, list: string) => `{${list.replaceAll('|', ',')}}`),
 		) ?? [],
 	pattern => [...splitPatterns(pattern), ...pattern.split(':')].map(each => each.replaceAll(/[{}]/g, '')),
-	// A regular expression, and a bare extension.
-	pattern => [
-		pattern.replaceAll(/^\^|\$$/g, '').replaceAll(/(?<!\\)\.[*+]/g, '*'),
-		pattern.replace(/^\\?\./, '*.'),
-	],
+	// A regular expression. `.env` is a valid name, so only `\.env` stands for an extension.
+	pattern => [pattern.replaceAll(/^\^|\$$/g, '').replaceAll(/(?<!\\)\.[*+]/g, '*')],
+	pattern => [pattern.replace(/^\\\./, '*.')],
 	// Literal brackets, and a path of Windows.
 	pattern => [pattern.replaceAll(/[[\]]/g, '\\$&'), pattern.replaceAll('\\', '/')],
 	// A final slash excludes files and links to directories.

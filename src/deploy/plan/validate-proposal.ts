@@ -6,7 +6,7 @@ import {sanitizeText} from '../../system/util/terminal-text.ts';
 import {VALIDATE_MAX_BYTES} from '../plugins/size-limit.ts';
 import {compileUnchecked} from '../validators/peer-validators.ts';
 import {COPY_PARENT, listEnclosingDirectories, TreeCopy} from '../validators/tree-copy.ts';
-import {METADATA_DIRECTORY, scanTree, fullPath} from '../../store/backup/scan.ts';
+import {METADATA_DIRECTORY, scanTree, fullPath, type TreeScan} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';
@@ -22,6 +22,7 @@ import {
 } from '../../system/util/byte-path.ts';
 import {compileGlobs, namesDirectory} from '../../system/util/globs.ts';
 import {formatSize} from '../../system/util/format.ts';
+import {isPublicIn} from './exposure.ts';
 import {type PathResult, type PlanHost} from './host.ts';
 import {type Inexactness} from './past-files.ts';
 import {hidePrivateKey} from './private-keys.ts';
@@ -66,12 +67,13 @@ const redirectLink = (root: string, copy: string, path: BytePath): void => {
 	symlinkSync(Buffer.from('../'.repeat(listAncestors(path).length) + inside, 'latin1'), link);
 };
 
+/** @returns The entries of the copy, with their real modes. */
 const copyProposedTree = async (
 	host: PlanHost,
 	{changes, source, proposed}: Proposal,
 	copy: TreeCopy,
 	isIncluded: (path: BytePath) => boolean,
-): Promise<void> => {
+): Promise<TreeScan> => {
 	const replaced = new Set<string>([
 		METADATA_DIRECTORY,
 		...changes.flatMap(({what, path}) => (what === 'adjust' ? [] : [path])),
@@ -99,6 +101,10 @@ const copyProposedTree = async (
 					);
 		if (what !== 'remove') await copy.add(source, path, proposed.get(path)!);
 	}
+	return new Map([
+		...current,
+		...changes.flatMap(({what, path}) => (what === 'remove' ? [] : [[path, proposed.get(path)!] as const])),
+	]);
 };
 
 /** Returns the paths that a validator matches, each once. */
@@ -117,33 +123,53 @@ const listAffected = ({changes, current}: Proposal): BytePath[] => [
 	}),
 ];
 
-/** @param only The directories that the validators see. Default: the whole tree. */
+/** Lists the files of a copy whose content the user may not read: those that are private before or after the change. */
+const listUnreadable = (host: PlanHost, {current, privateVersions}: Proposal, copied: TreeScan): BytePath[] =>
+	[...copied].flatMap(([path, {kind}]) => {
+		if (kind !== 'file' || host.mayReadPrivate(path)) return [];
+		const wasPrivate =
+			privateVersions?.has(path) === true || (current.has(path) && !isPublicIn([current], path));
+		return wasPrivate || !isPublicIn([copied], path) ? [path] : [];
+	});
+
+/**
+ * @param only The directories that the validators see, in which the files that the user may not read are empty. Default:
+ *   the whole tree.
+ */
 const validateCopy = async (
 	host: PlanHost,
 	proposal: Proposal,
 	request: {readonly paths: BytePath[]; readonly all?: boolean},
 	only?: readonly BytePath[],
-): Promise<readonly PathResult[]> => {
+): Promise<{readonly results: readonly PathResult[]; readonly hasEmptied: boolean}> => {
 	const isIncluded = (path: BytePath): boolean =>
 		only?.some(directory => isWithin(path, directory) || isWithin(directory, path)) ?? true;
 	const {mountpoint} = host.report;
 	using copy: TreeCopy = new TreeCopy(mountpoint, path => redirectLink(mountpoint, copy.tree, path));
-	await copyProposedTree(host, proposal, copy, isIncluded).catch((cause: unknown) => {
+	const copied = await copyProposedTree(host, proposal, copy, isIncluded).catch((cause: unknown) => {
 		throw new HekafsError('HEKAFS_REFUSED', 'cannot copy the tree for the validators', {
 			// The cause can name any file.
 			cause: host.readable === undefined ? cause : undefined,
 			remedy: `Nothing was changed. Check that the tree fits into ${COPY_PARENT}, and try again.`,
 		});
 	});
-	return await host.validateTree({root: copy.tree, ...request, isIsolated: only !== undefined});
+	const unreadable = only === undefined ? [] : listUnreadable(host, proposal, copied);
+	for (const path of unreadable) copy.empty(path);
+	const results = await host.validateTree({root: copy.tree, ...request, isIsolated: only !== undefined});
+	return {results, hasEmptied: unreadable.length > 0};
 };
 
 /** Replaces the output of a plugin for the holder of a grant. */
-export const WITHHELD = 'the cause is shown only to root, because it may concern other directories';
+export const WITHHELD =
+	'the cause is shown only to root, because it may quote private files or other directories';
+
+/** Times and process IDs differ between two runs. */
+const omitNumbers = (message: string): string => message.replaceAll(/\d+/g, '');
 
 /**
  * Runs the validators of some paths on a copy of the proposed tree; see `ValidationService.checkTree`. The whole tree
- * decides. A user who may read only a part gets the messages of a second run, which sees only that part.
+ * decides. A user who may read only a part gets the messages of a second run, which sees only that part, unless they are
+ * caused by a file that was emptied for it.
  * @throws HekafsError HEKAFS_REFUSED if the tree cannot be copied; as the host.
  */
 export const validateProposedTree = async (
@@ -151,17 +177,21 @@ export const validateProposedTree = async (
 	proposal: Proposal,
 	request: {readonly paths: BytePath[]; readonly all?: boolean},
 ): Promise<readonly PathResult[]> => {
-	const [{readable}, results] = [host, await validateCopy(host, proposal, request)];
+	const [{readable}, {results}] = [host, await validateCopy(host, proposal, request)];
 	if (readable === undefined) return results;
 	const paths = [...new Set(results.flatMap(({path, message}) => (message === null ? [] : [path])))].filter(
 		path => readable.some(directory => isWithin(path, directory)),
 	);
-	const repeated = paths.length === 0 ? [] : await validateCopy(host, proposal, {paths, all: true}, readable);
+	const repeated =
+		paths.length === 0 ? undefined : await validateCopy(host, proposal, {paths, all: true}, readable);
 	const identify = ({path, name, result}: PathResult): string => JSON.stringify([path, name, result]);
-	const messages = new Map(repeated.map(each => [identify(each), each.message]));
-	return results.map(each =>
-		each.message === null ? each : {...each, message: messages.get(identify(each)) ?? WITHHELD},
-	);
+	const messages = new Map(repeated?.results.map(each => [identify(each), each.message]));
+	return results.map(each => {
+		if (each.message === null) return each;
+		const message = messages.get(identify(each)) ?? WITHHELD;
+		const isMisleading = repeated?.hasEmptied === true && omitNumbers(message) !== omitNumbers(each.message);
+		return {...each, message: isMisleading ? WITHHELD : message};
+	});
 };
 
 /** @throws HekafsError HEKAFS_REFUSED if another member has a validator for one of the paths, and this node lacks it. */

@@ -1,5 +1,5 @@
 /** The private copy of the tree in which validators check several files together. */
-import {chmodSync, mkdirSync, rmSync, symlinkSync} from 'node:fs';
+import {chmodSync, mkdirSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {chmod, lchown, lstat, readdir} from 'node:fs/promises';
 import {dirname} from 'node:path';
 import {copyEntry} from '../../store/backup/copy-entry.ts';
@@ -52,6 +52,12 @@ export class TreeCopy extends UnpackDirectory {
 	/** Adds a link to the real entry instead of a copy. */
 	link(path: BytePath): void {
 		symlinkSync(fullPath(locateRealTree(this.tree), path), fullPath(this.tree, path));
+	}
+
+	/** Replaces a file, or the link that stands for it, with an empty one. */
+	empty(path: BytePath): void {
+		rmSync(fullPath(this.tree, path), {force: true});
+		writeFileSync(fullPath(this.tree, path), '', {mode: 0o600});
 	}
 
 	/** Adds entries of a tree that is in use, and omits those that have changed since the scan. */

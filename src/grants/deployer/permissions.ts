@@ -3,11 +3,12 @@
  * written nor removed: a rollback would have to create it again.
  */
 import {readlinkSync} from 'node:fs';
-import {type ChooseOwner, getNewOwner, SET_GROUP_ID} from '../../deploy/plan/apply-plan.ts';
+import {type ChooseOwner, getNewOwner, SET_GROUP_ID} from '../../deploy/plan/assign-access.ts';
+import {isPublicIn, isWider} from '../../deploy/plan/exposure.ts';
 import {type PlanHost} from '../../deploy/plan/host.ts';
 import {listRequestedChanges, type Proposal} from '../../deploy/plan/proposal.ts';
 import {readXattrsOf} from '../../store/backup/copy-entry.ts';
-import {fullPath, type ScannedFile, scanTree} from '../../store/backup/scan.ts';
+import {fullPath, type ScannedFile, scanTree, type TreeScan} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';
@@ -16,11 +17,12 @@ import {
 	type BytePath,
 	getParentPath,
 	isWithin,
+	listAncestors,
 	pathToBytes,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {formatList} from '../../system/util/format.ts';
-import {confinePath, type Grant} from '../grant.ts';
+import {confinePath, type Grant, isGranted, listGranted} from '../grant.ts';
 import {LinkRules} from './links.ts';
 
 const SET_USER_ID = 0o4000;
@@ -36,9 +38,11 @@ export const chooseOwnerFor =
  * Returns the outermost directory of the grant that contains a path.
  * @throws HekafsError as `confinePath`.
  */
-const findDeployDirectory = (grant: Grant, path: BytePath): BytePath => {
-	confinePath(grant, 'deploy', path);
-	return grant.deploy.filter(directory => isWithin(path, directory)).sort()[0]!;
+const findDeployDirectory = (grant: Grant, access: 'deploy' | 'review', path: BytePath): BytePath => {
+	confinePath(grant, access, path);
+	return listGranted(grant, access)
+		.filter(directory => isWithin(path, directory))
+		.sort()[0]!;
 };
 
 const isSetId = ({kind, mode}: ScannedFile): boolean =>
@@ -72,6 +76,33 @@ const checkAccess = (
 };
 
 /**
+ * Lists the changes that would let the holder, or further local users, read private content that it has not supplied.
+ * @param existing The present entries below the changed directories.
+ */
+const listDisclosures = (grant: Grant, proposal: Proposal, existing: TreeScan): string[] => {
+	const {changes, current, proposed, privateVersions, isOwnReversal} = proposal;
+	const changed = new Set(changes.map(({path}) => path));
+	const isKept = (path: BytePath): boolean =>
+		!changed.has(path) && (privateVersions !== undefined || !proposed.has(path));
+	const protecting = [...existing].flatMap(([path, {kind}]) =>
+		kind === 'file' && isKept(path) && !isGranted(grant, 'read', path) ? listAncestors(path) : [],
+	);
+	const opened = [...changed.intersection(new Set(protecting))].filter(path =>
+		isWider(proposed.get(path), current.get(path)),
+	);
+	// The holder could read the version that its own change has replaced, if that was public.
+	const published = [...changed.intersection(privateVersions ?? new Set())].filter(
+		path =>
+			isOwnReversal !== true && !isGranted(grant, 'read', path) && isPublicIn([proposed, current], path),
+	);
+	return [
+		...opened.map(path => `${displayPath(path)}: more access to a directory with private files`),
+		...published.map(path => `${displayPath(path)}: access for all users to a private version`),
+	];
+};
+
+/**
+ * @param access `review` for a preview. It checks no owners, unless the grant could also make the change.
  * @throws HekafsError HEKAFS_REFUSED with each change that the grant does not allow; as `scanTree`; the system error if
  *   a link is removed meanwhile.
  */
@@ -79,9 +110,11 @@ export const requirePermitted = async (
 	{proveTree, signal, report: {mountpoint}}: Pick<PlanHost, 'proveTree' | 'signal' | 'report'>,
 	grant: Grant,
 	proposal: Proposal,
+	access: 'deploy' | 'review' = 'deploy',
 ): Promise<void> => {
 	const {current, proposed, source} = proposal;
-	const top = findDeployDirectory(grant, proposal.top);
+	const isReview = access === 'review' && !isGranted(grant, 'deploy', proposal.top);
+	const top = findDeployDirectory(grant, isReview ? 'review' : 'deploy', proposal.top);
 	const changes = listRequestedChanges(proposal);
 	if (changes.some(({path}) => !isWithin(path, top)))
 		throw new HekafsError('HEKAFS_REFUSED', `the change would reach beyond ${displayPath(top)}`, {
@@ -109,7 +142,7 @@ export const requirePermitted = async (
 		return (
 			checkEntry(source, path, entry) ??
 			(isWritten && entry.kind !== 'file' ? rules.checkName(toRelative(path)) : undefined) ??
-			checkAccess(grant, proposal, path)
+			(isReview ? undefined : checkAccess(grant, proposal, path))
 		);
 	};
 	const problems = changes.flatMap(({what, path}) => {
@@ -118,6 +151,7 @@ export const requirePermitted = async (
 		const problem = what === 'remove' ? undefined : checkNew(path, proposed.get(path)!, what === 'write');
 		return problem === undefined ? [] : [`${displayPath(path)}: ${problem}`];
 	});
+	if (!isReview) problems.push(...listDisclosures(grant, proposal, new Map(existing)));
 	const owners = grant.owners.map(({uid, gid}) => `${uid}:${gid}`).join(', ') || 'that of its directory';
 	if (problems.length > 0)
 		throw new HekafsError(

@@ -32,6 +32,7 @@ export const commandSchema = z.object({
 	timeZone: z.string().regex(/^[A-Za-z][\w+/-]{0,63}$/),
 	terminal: z.object({
 		outColours: ttyFlag,
+		outIsAttended: ttyFlag,
 		errIsTerminal: ttyFlag,
 		width: z.int().min(1).max(10_000),
 	}),

@@ -22,16 +22,23 @@ export const confineArgument = ({grant, mountpoint}: HolderScope, access: Access
 
 const allow = <T>(body: T): T => body;
 
-const allowRead = <T extends {readonly path: string}>(body: T, scope: HolderScope): T => {
+const allowRead = <T extends {readonly path: string}>(
+	body: T,
+	scope: HolderScope,
+): T & {marksPrivate: true} => {
 	confineArgument(scope, 'inspect', body.path);
-	return body;
+	return {...body, marksPrivate: true};
 };
 
 const RULES: {readonly [P in OperationPath]?: (body: ControlBody<P>, scope: HolderScope) => ControlBody<P>} =
 	{
 		'/v1/log': (body, {grant}) => ({...body, within: listGranted(grant, 'inspect')}),
 		'/v1/history': allowRead,
-		'/v1/version': allowRead,
+		'/v1/version': (body, scope) => ({
+			...allowRead(body, scope),
+			isPublicOnly: !isGranted(scope.grant, 'read', confineArgument(scope, 'inspect', body.path)),
+		}),
+		'/v1/record-read': allow,
 		'/v1/past-tree': allowRead,
 		'/v1/commit'(body, {grant}) {
 			for (const {path, linkOf = path} of body.changes)
@@ -64,18 +71,31 @@ export const confineRequest = <P extends OperationPath>(
 };
 
 /** Whether all files that a hook's patterns match are in the grant's directories. */
-const watchesOnly = ({read}: Grant, patterns: readonly string[] = []): boolean => {
-	const prefixes = read.map(each => `${pathToBytes(each).toString()}/`).filter(each => !/[*?[]/.test(each));
+const watchesOnly = (grant: Grant, patterns: readonly string[] = []): boolean => {
+	const prefixes = listGranted(grant, 'inspect')
+		.map(each => `${pathToBytes(each).toString()}/`)
+		.filter(each => !/[*?[]/.test(each));
 	return patterns.length > 0 && patterns.every(pattern => prefixes.some(each => pattern.startsWith(each)));
 };
 
-/** Removes from a line of a response what concerns other directories. */
-export const confineLine = ({grant}: HolderScope, path: OperationPath, line: string): string => {
+/**
+ * Removes from a line of a response what concerns other directories or private files.
+ * @param hasUnreadable Returns whether the grant's directories have a file that the holder may not read.
+ */
+export const confineLine = (
+	{grant}: HolderScope,
+	path: OperationPath,
+	line: string,
+	hasUnreadable: () => boolean,
+): string => {
 	// Casts: only root can serve the control socket.
 	if (path === '/v1/hook-results') {
 		const {node, hook, result, problem, patterns, directories} = JSON.parse(line) as HookReport;
-		const isOwnFollower = directories?.every(each => isGranted(grant, 'read', each)) ?? false;
-		const isShown = problem === null || isOwnFollower || watchesOnly(grant, patterns);
+		const isOwnFollower = directories?.every(each => isGranted(grant, 'inspect', each)) ?? false;
+		// With `unknown`, no plugin has run.
+		const isShown =
+			problem === null ||
+			((isOwnFollower || watchesOnly(grant, patterns)) && (result === 'unknown' || !hasUnreadable()));
 		return JSON.stringify({node, hook, result, problem: isShown ? problem : WITHHELD} satisfies HookReport);
 	}
 	if (path !== '/v1/log' && path !== '/v1/history' && path !== '/v1/version') return line;

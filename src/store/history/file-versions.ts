@@ -13,6 +13,8 @@ export interface PathVersion {
 	readonly timeMs: number;
 	/** The same moment in wall time. */
 	readonly wallMs: number;
+	/** When the path lost it, in cluster time; Infinity if it has not. */
+	readonly untilMs: number;
 	readonly inode: InodeId;
 	/** The change that gave the path this version. */
 	readonly origin: TimelineEntry;
@@ -24,7 +26,7 @@ export interface PathVersion {
 }
 
 /** A period in which a path led to an inode. */
-interface PathPeriod {
+export interface PathPeriod {
 	readonly path: BytePath;
 	readonly inode: InodeId;
 	/** The change with which the period began; undefined for the root. */
@@ -33,7 +35,7 @@ interface PathPeriod {
 }
 
 /** Returns the entries that were in effect during a period, each with the change that made it visible at the path. */
-const clip = <T extends TimelineEntry>(timeline: readonly T[], {start, untilMs}: PathPeriod) => {
+export const clip = <T extends TimelineEntry>(timeline: readonly T[], {start, untilMs}: PathPeriod) => {
 	const first = Math.max(0, findIndexBefore(timeline, start?.timeMs ?? 0));
 	return timeline.slice(first, findIndexBefore(timeline, untilMs) + 1).map((entry, i) => ({
 		entry,
@@ -43,7 +45,7 @@ const clip = <T extends TimelineEntry>(timeline: readonly T[], {start, untilMs}:
 };
 
 /** Bounds the walk if a missing rename has left a directory inside itself. PATH_MAX, linux/limits.h. */
-const PATH_MAX = 4096;
+export const PATH_MAX = 4096;
 
 /** Lists the versions of all files at or below a path, oldest first. */
 export const listPathVersions = ({names, inodes, periods}: Timelines, top: BytePath): PathVersion[] => {
@@ -51,7 +53,7 @@ export const listPathVersions = ({names, inodes, periods}: Timelines, top: ByteP
 	const visit = (period: PathPeriod, [next, ...rest]: readonly BytePath[]): void => {
 		const {path, inode} = period;
 		if (next === undefined)
-			for (const {entry, start} of clip(inodes.get(inode) ?? [], period)) {
+			for (const {entry, start, untilMs} of clip(inodes.get(inode) ?? [], period)) {
 				const {attributes, content, xattrs} = entry;
 				if (hasType(entry, S_IFREG) && isClosed(entry) && typeof content !== 'string')
 					versions.push({
@@ -59,6 +61,7 @@ export const listPathVersions = ({names, inodes, periods}: Timelines, top: ByteP
 						inode,
 						timeMs: start.timeMs,
 						wallMs: toWallTime({periods}, start.timeMs),
+						untilMs,
 						origin: start,
 						isScanned: entry.uid === undefined || content.isScanned === true,
 						attributes: attributes!,

@@ -533,12 +533,33 @@ test('no plan and no diff prints a private key or an escape sequence', async t =
 	const {sh, hfs} = await start(t);
 	const KEY = String.raw`printf -- '-----BEGIN PRIVATE KEY-----\nSECRET\n'`;
 	sh(String.raw`${KEY} | tee mnt/p/a src/b >src/new; printf '\033[2J' | tee src/c >"src/$(printf '\033')"`);
-	for (const command of [APPLY, 'diff p --at @0', 'undo 1 --dry-run']) {
+	for (const command of [`${APPLY} --diff`, 'diff p --at @0', 'undo 1 --dry-run --diff']) {
 		const output = await hfs(command, 0);
 		t.false(output.includes('SECRET') || output.includes('\u001B'), output);
 		t.regex(output, /^[-+]\\x1b\[2J$/m);
 	}
 	t.false((await hfs('apply src p --exclude \u001B[', 2)).includes('\u001B'));
+});
+
+test('without a terminal, a plan shows contents only with --diff, and never those of a secret', async t => {
+	const {sh, hfs} = await start(t);
+	sh(
+		`echo MARKER-a >src/a; echo MARKER-b >src/b; chmod 600 mnt/p/b; echo MARKER-c >src/c.env; echo MARKER-d >mnt/p/c.env`,
+	);
+	const dryRun = async (options: string): Promise<string[]> =>
+		(await hfs(`${APPLY} --dry-run${options}`, 0)).match(/MARKER-.|\(.* every user can read\)/g) ?? [];
+	t.deepEqual(await dryRun(''), ['(credential that every user can read)']);
+	t.deepEqual(await dryRun(' --diff'), ['MARKER-a', '(credential that every user can read)']);
+});
+
+test('the digest of a private file is not the hash of its content', async t => {
+	const {sh, hfs} = await start(t);
+	const hash = sh('chmod 600 mnt/p/a; echo new >src/a; sha256sum <mnt/p/a').slice(0, 64);
+	const digest = /Digest for --if-match: (\w+)/.exec(await hfs('apply src/a p/a --dry-run', 0))![1]!;
+	t.false(hash.startsWith(digest));
+	for (const each of [digest, hash]) await hfs(`apply src/a p/a --dry-run --if-match ${each}`, 0);
+	sh('echo own >mnt/p/a');
+	await hfs(`apply src/a p/a --dry-run --if-match ${digest}`, 6);
 });
 
 test('a newline in SUDO_USER does not reach the log', async t => {

@@ -12,7 +12,7 @@ const listHistory = async (path: string, events: readonly HistoryEvent[]) => {
 	const queries = new HistoryQueries(createQuerySources(events));
 	const rows: Array<{readonly path?: string; readonly pathBytes?: string; readonly removed?: boolean}> = [];
 	const line = (text: string): number => rows.push(JSON.parse(text) as (typeof rows)[number]);
-	await queries.sendVersions(path, {signal: new AbortController().signal, progress: () => undefined, line});
+	await queries.sendVersions({path}, {signal: new AbortController().signal, progress: () => undefined, line});
 	return rows;
 };
 

@@ -1,33 +1,18 @@
 /** Reading the source of `apply` and `init --from`, and planning the changes. */
 import {execFileSync} from 'node:child_process';
-import {chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
-import {tmpdir} from 'node:os';
+import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import test, {type ExecutionContext} from 'ava';
+import test from 'ava';
 import {extractSource} from '../../../../src/cli/files/apply-source.ts';
 import {applyAccessRules} from '../../../../src/deploy/plan/access-rules.ts';
-import {
-	type CopyFlags,
-	planApply,
-	requireNoAcls,
-	scanSource,
-	scanTarget,
-} from '../../../../src/deploy/plan/apply-plan.ts';
-import {readExclusions} from '../../../../src/deploy/plan/exclusions.ts';
-import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
+import {requireNoAcls, scanSource} from '../../../../src/deploy/plan/apply-scan.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../../../src/system/posix/xattr.ts';
-import {assumeBytePath, type BytePath} from '../../../../src/system/util/byte-path.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {directory, plan, prepare, WHOLE} from '../../../support/apply-plans.ts';
 import {testWithProgram} from '../../../support/with-program.ts';
 
 const {signal} = new AbortController();
-const WHOLE = {root: '/etc/hekafs', top: ''} as const;
-
-const directory = (t: ExecutionContext): string => {
-	const path = mkdtempSync(join(tmpdir(), 'hekafs-tree-'));
-	t.teardown(() => rmSync(path, {recursive: true, force: true}));
-	return path;
-};
 
 test('rejects a special file and a missing directory', async t => {
 	const source = directory(t);
@@ -53,37 +38,6 @@ for (const name of ['.hekafs', '.meta', '.glusterfs'])
 			),
 		);
 	});
-
-/** Runs a script in a new directory that has `src` and `root/p`, and returns that directory. */
-const prepare = (t: ExecutionContext, script: string): string => {
-	const cwd = directory(t);
-	execFileSync('sh', ['-ec', `umask 022; mkdir -p src root/p; ${script}`], {cwd});
-	return cwd;
-};
-
-/** Plans to apply `src` to `root/TOP`, and returns each change as `WHAT PATH MODE`, and then the warnings. */
-const plan = async (
-	cwd: string,
-	flags: CopyFlags,
-	{top = 'p', listed, exclude}: {top?: string; exclude?: string[]; listed?: ReadonlySet<BytePath>} = {},
-) => {
-	const [root, path] = [join(cwd, 'root'), assumeBytePath(top)];
-	const exclusions = await readExclusions(exclude ?? [], WHOLE.root, path);
-	const local = await scanSource(join(cwd, 'src'), {...WHOLE, top: path, exclusions}, signal);
-	const current = await scanTarget(root, path, signal, exclusions.matches);
-	using copies = new UnpackDirectory(cwd);
-	const {changes, proposed, warnings} = await planApply(
-		{...local, listed},
-		{root, current},
-		flags,
-		copies,
-		signal,
-	);
-	return [
-		...changes.map(each => `${each.what} ${each.path} ${proposed.get(each.path)?.mode.toString(8) ?? '-'}`),
-		...warnings!,
-	];
-};
 
 /** Returns a script that writes the archive `a`, whose member `f` has the given pax headers. */
 const packWithHeaders = (headers: Readonly<Record<string, string>>): string => `python3 -c 'import tarfile
@@ -333,13 +287,13 @@ test('each ordinary spelling of a rule takes effect', async t => {
 });
 
 test('names a rule that matches nothing, and refuses one that is meant for an entry', async t => {
-	const cwd = prepare(t, 'touch src/a.key src/a.pem');
+	const cwd = prepare(t, 'touch src/a.key src/a.pem; chmod 600 src/a.key');
 	const planWith = async (text: string) => {
 		writeFileSync(join(cwd, 'src/.hekafs-access'), `# Keys\n${text} 0600\n`);
 		return plan(cwd, {});
 	};
 	t.is((await planWith('*.crt')).at(-1), '.hekafs-access:2: *.crt matches nothing');
-	for (const text of ['a.key,a.pem', '*.KEY', '.key', 'p/a.key', 'src/a.key', '“*.key”', '.*\\.key$'])
+	for (const text of ['a.key,a.pem', '*.KEY', '\\.key', 'p/a.key', 'src/a.key', '“*.key”', '.*\\.key$'])
 		await t.throwsAsync(
 			planWith(text),
 			{code: 'HEKAFS_USAGE', message: /:2: .* may be meant for p\/a\.key$/},
@@ -367,7 +321,7 @@ test('stops before it removes a file for which an exclusion may be meant', async
 		'a.pid,a.lock',
 		'a.pid a.lock',
 		'*.PID',
-		'.pid',
+		'\\.pid$',
 		'.*\\.pid$',
 		'*.@(pid|lock)',
 		'run/*.pid',
@@ -391,6 +345,16 @@ test('stops before it removes a file for which an exclusion may be meant', async
 		t.regex((await plan(cwd, {delete: true}, {exclude: [pattern]})).join(), /^remove .*matches nothing$/);
 });
 
+test('a rule or an exclusion for .env is not meant for example.env', async t => {
+	const cwd = prepare(t, "touch root/p/old.env src/example.env; echo '.env 0600' >src/.hekafs-access");
+	t.deepEqual((await plan(cwd, {delete: true}, {exclude: ['.env']})).slice(1), [
+		'make p/example.env 644',
+		'remove p/old.env -',
+		'.hekafs-access:1: .env matches nothing',
+		'--exclude .env matches nothing',
+	]);
+});
+
 const narrowed = (name: string): string =>
 	`only the owner can read the private key in p/${name}, unless .hekafs-access declares a mode`;
 
@@ -411,7 +375,7 @@ test('a new file with a private key is private unless its mode is declared', asy
 
 const DEFINE_KEY = String.raw`key() { printf -- '-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n' $1; }`;
 
-test('an existing file stays public only with the key that it has, or with a declared mode', async t => {
+test('an existing file stays public only if it has a key already, or a declared mode', async t => {
 	const cwd = prepare(
 		t,
 		`${DEFINE_KEY}; cd root/p; mkdir -m 750 closed; key A | tee commented rotated declared group >closed/f
@@ -424,12 +388,12 @@ test('an existing file stays public only with the key that it has, or with a dec
 		'replace p/commented 644',
 		'replace p/declared 644',
 		'replace p/group 640',
-		'replace p/rotated 600',
-		'replace p/wrapped 600',
+		'replace p/rotated 644',
+		'replace p/wrapped 644',
 		'every user can read the private key in p/commented; declare its mode in .hekafs-access',
-		'every user can read the private key in p/declared; declare its mode in .hekafs-access',
-		narrowed('rotated'),
-		narrowed('wrapped'),
+		'every user can read the private key in p/declared',
+		'every user can read the private key in p/rotated; declare its mode in .hekafs-access',
+		'every user can read the private key in p/wrapped; declare its mode in .hekafs-access',
 	]);
 });
 

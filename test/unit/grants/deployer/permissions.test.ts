@@ -5,7 +5,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
 import * as fc from 'fast-check';
-import {type CopyFlags, planApply, scanSource, scanTarget} from '../../../../src/deploy/plan/apply-plan.ts';
+import {type CopyFlags, planApply} from '../../../../src/deploy/plan/apply-plan.ts';
+import {scanSource, scanTarget} from '../../../../src/deploy/plan/apply-scan.ts';
 import {chooseOwnerFor, requirePermitted} from '../../../../src/grants/deployer/permissions.ts';
 import {type ReadReply, receiveTree} from '../../../../src/grants/deployer/source.ts';
 import {type Grant} from '../../../../src/grants/grant.ts';
@@ -92,6 +93,19 @@ test('a grant allows no privileged entry, and no other owner', async t => {
 	await t.throwsAsync(plan(cwd, {}, {grant: {...GRANT, deploy: []}}), {message: /may not deploy/});
 	t.is(lsetxattr(cstring(join(cwd, 'root/t/app/f')), cstring('security.test'), Buffer.from('1')), 0);
 	await t.throwsAsync(plan(cwd, {}), {message: /app\/f: a privileged extended attribute/});
+});
+
+test('without --read, a deployer opens no directory that has files of others', async t => {
+	const grant = {...GRANT, read: []};
+	const cwd = prepare(
+		t,
+		'mkdir src/d; mkdir -m 700 $A/d; echo 1 | tee src/d/own >$A/d/own; echo secret >$A/d/f',
+	);
+	await t.throwsAsync(plan(cwd, {perms: true}, {grant}), {
+		message: /app\/d: more access to a directory with private files$/,
+	});
+	await t.notThrowsAsync(plan(cwd, {perms: true}));
+	await t.notThrowsAsync(plan(cwd, {perms: true, delete: true}, {grant}));
 });
 
 test('a grant leaves the privileged entries of root in place', async t => {

@@ -23,7 +23,7 @@ test("a holder's command reaches no further endpoint of the control socket", t =
 	};
 	t.is(
 		Object.keys(CONTROL_ENDPOINTS).filter(isReachable).sort().join(' ').replaceAll('/v1/', ''),
-		'accounts commit has-hooks history hook-results log mirror-coverage past-tree peer-validators validate-tree version',
+		'accounts commit has-hooks history hook-results log mirror-coverage past-tree peer-validators record-read validate-tree version',
 	);
 });
 
@@ -37,15 +37,26 @@ test("a holder's command asks only about its own directories", t => {
 	t.deepEqual(confineRequest(SCOPE, '/v1/commit', {changes: [], exclude: ['*']} as never).excluded, []);
 });
 
-test("a holder sees the output only of hooks that watch nothing but the grant's directories", t => {
-	const isShown = (fields: object): boolean => {
+test('only --read lets a holder select a private version', t => {
+	const scope = {...SCOPE, grant: {...grant, read: [SHARED]}};
+	const select = (path: string) =>
+		confineRequest(scope, '/v1/version', {path, version: 'abcd', isPublicOnly: false});
+	t.like(select('t/app/f'), {isPublicOnly: true, marksPrivate: true});
+	t.like(select('shared/f'), {isPublicOnly: false, marksPrivate: true});
+});
+
+test('a holder sees the output only of hooks that watch nothing but files that it may read', t => {
+	const isShown = (fields: object, hasUnreadable = false): boolean => {
 		const report = {node: NODE_A, hook: 'h', result: 'failed', problem: 'OUTPUT', ...fields};
-		const line = confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report));
+		const line = confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report), () => hasUnreadable);
 		t.deepEqual(Object.keys(JSON.parse(line) as object), ['node', 'hook', 'result', 'problem']);
 		return line.includes('OUTPUT');
 	};
 	t.true(isShown({patterns: ['t/app/**', 'shared/*.conf']}));
 	t.true(isShown({patterns: ['**'], directories: ['t/app/web']}));
+	t.false(isShown({patterns: ['t/app/**']}, true));
+	t.false(isShown({patterns: ['**'], directories: ['t/app/web']}, true));
+	t.true(isShown({result: 'unknown', directories: ['t/app/web']}, true));
 	t.false(isShown({patterns: ['**'], directories: ['t/app', 'db']}));
 	for (const patterns of [undefined, [], ['t/app/**', 'db/f'], ['t/*/f'], ['**'], ['t/app*/f']])
 		t.false(isShown({patterns}), String(patterns));

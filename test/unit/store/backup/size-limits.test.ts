@@ -5,7 +5,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {extractSource} from '../../../../src/cli/files/apply-source.ts';
-import {scanSource} from '../../../../src/deploy/plan/apply-plan.ts';
+import {scanSource} from '../../../../src/deploy/plan/apply-scan.ts';
 import {readExclusions} from '../../../../src/deploy/plan/exclusions.ts';
 import {copyEntry} from '../../../../src/store/backup/copy-entry.ts';
 import {addDigests} from '../../../../src/store/backup/restore.ts';

@@ -57,7 +57,7 @@ class ActionModule(ActionBase):
             return self._low_level_execute_command(command, in_data=archive)
 
         if self._task.diff:
-            preview = run_apply('--dry-run')
+            preview = run_apply('--dry-run', '--diff')
             if preview['rc'] != 0:
                 return {**result, 'failed': True, 'rc': preview['rc'], 'msg': preview['stderr']}
             text, _, digest = preview['stdout'].rpartition('Digest for --if-match: ')

@@ -1,0 +1,255 @@
+/**
+ * Decides the owners and modes of a deployment. Invariant: only a declared mode shows a secret to all users, and content
+ * that was private gets no further readers without `--widen`.
+ */
+import {type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
+import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {displayPath} from '../../store/journal/log.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {type BytePath, getParentPath} from '../../system/util/byte-path.ts';
+import {formatList} from '../../system/util/format.ts';
+import {ACCESS_FILE, formatAccessLine} from './access-file.ts';
+import {type AccessRule, applyAccessRules, type EntryAccess} from './access-rules.ts';
+import {recognizeSecret, type SecretKind} from './credentials.ts';
+import {describeAccess, isProtectedLike, isPublicIn} from './exposure.ts';
+import {listParents} from './past-plan.ts';
+import {type PrivateOrigin} from './private-origins.ts';
+
+/** The options of the same names of `hfs_config apply`. */
+export interface AccessFlags {
+	readonly perms?: boolean;
+	readonly widen?: boolean;
+	readonly executability?: boolean;
+	readonly owner?: boolean;
+	/** Of all regular files. */
+	readonly mode?: number;
+	/** Not an option: a plan that is never committed makes undeclared credentials private, instead of failing. */
+	readonly isDraft?: boolean;
+}
+
+type Owner = Pick<ScannedFile, 'uid' | 'gid'>;
+
+/** Selects the owner of a new entry, given its directory. */
+export type ChooseOwner = (directory: ScannedFile) => Owner;
+
+export const SET_GROUP_ID = 0o2000;
+/** `git archive` makes files group-writable. */
+const NEW_MODE_MASK = 0o755;
+const OWNER_ONLY = 0o700;
+/** Read and write access for group and others. */
+const SHARED_BITS = 0o066;
+const ROOT_OWNER = {uid: 0, gid: 0};
+
+/** Returns the owner of a new entry. As in mkdir(2), a directory with the set-group-ID bit determines the group. */
+export const getNewOwner = (
+	directory: ScannedFile | undefined,
+	choose: ChooseOwner = () => ROOT_OWNER,
+): Owner => {
+	if (directory === undefined) return ROOT_OWNER;
+	const {uid, gid} = choose(directory);
+	return {uid, gid: (directory.mode & SET_GROUP_ID) === 0 ? gid : directory.gid};
+};
+
+/** Returns a file's mode with the executability of another mode, as `rsync --executability`. Only the owner's bit is compared, as in git. */
+const copyExecutability = (mode: number, source: number): number => {
+	if (((mode ^ source) & 0o100) === 0) return mode;
+	return (source & 0o100) === 0 ? mode & ~0o111 : mode | 0o100 | ((mode & 0o044) >> 2);
+};
+
+/** What decides the owners and modes, besides the options. */
+export interface AccessBasis {
+	readonly current: TreeScan;
+	/** In the order of `sortRules`. */
+	readonly rules: readonly AccessRule[];
+	readonly chooseOwner: ChooseOwner | undefined;
+	/** Selects the directories for which the source has no attributes. */
+	readonly isImplied: (path: BytePath) => boolean;
+	/** Selects the existing directories that `--perms` and `--owner` leave alone. */
+	readonly keepsAccess: (path: BytePath) => boolean;
+	/** Selects the existing directories that only lead to the deployed entries, which no rule changes. */
+	readonly isPassage: (path: BytePath) => boolean;
+	/** Whether a file has the same content as now. */
+	readonly isUnchanged: (path: BytePath) => boolean;
+	readonly readProposed: (path: BytePath) => Buffer;
+	readonly readCurrent: (path: BytePath) => Buffer;
+	readonly findOrigin: (path: BytePath, content: Buffer) => PrivateOrigin | undefined;
+	/** Where the user can declare a mode: the directory of the rules, and how a remedy names that place. */
+	readonly declaration: {readonly directory: BytePath; readonly place: string};
+}
+
+/** Gives the entries of one deployment their owners and modes. By default a new one belongs to root, as after `cp -r`. */
+class AccessAssignment {
+	readonly assigned = new Map<BytePath, DigestedFile>();
+	readonly warnings = new Map<BytePath, string>();
+	/** The secrets that all users could read, although no mode is declared, with the reason. */
+	readonly undeclared = new Map<BytePath, string>();
+	/** Describes the files that need `--widen`, although no existing mode shows that. */
+	readonly widened: string[] = [];
+	readonly #flags: AccessFlags;
+	readonly #basis: AccessBasis;
+
+	constructor(flags: AccessFlags, basis: AccessBasis) {
+		this.#flags = flags;
+		this.#basis = basis;
+	}
+
+	/** Call it for a directory before its entries. */
+	add(path: BytePath, found: DigestedFile): void {
+		const {current, isImplied, isUnchanged, readProposed, findOrigin} = this.#basis;
+		const entry = isImplied(path) ? {...found, mode: NEW_MODE_MASK} : found;
+		const access = this.#getDefault(path, entry);
+		this.#assign(path, entry, access);
+		if (entry.kind !== 'file') return;
+		this.#checkModeOption(path, access);
+		const hasNewReaders = this.#isPublic(path)
+			? !isUnchanged(path) || !isPublicIn([current], path)
+			: current.get(path)?.kind !== 'file';
+		if (!hasNewReaders) return;
+		const content = readProposed(path);
+		const origin = findOrigin(path, content);
+		if (origin?.isMove === true) this.#protectMoved(path, entry, origin.path);
+		else this.#protectSecret(path, {...entry, ...access}, recognizeSecret(path, content), origin?.path);
+	}
+
+	#isPublic(path: BytePath): boolean {
+		return isPublicIn([this.assigned], path);
+	}
+
+	/** Returns the access of an entry for which nothing is declared. */
+	#getDefault(path: BytePath, entry: ScannedFile): EntryAccess {
+		const [{perms, executability, owner}, {current, chooseOwner, isImplied, keepsAccess}] = [
+			this.#flags,
+			this.#basis,
+		];
+		const [existing, parent] = [current.get(path), this.assigned.get(getParentPath(path))];
+		const inherits = entry.kind === 'directory' && ((parent?.mode ?? 0) & SET_GROUP_ID) !== 0;
+		const newMode =
+			entry.kind === 'symlink' ? entry.mode : (entry.mode & NEW_MODE_MASK) | (inherits ? SET_GROUP_ID : 0);
+		const base =
+			existing?.kind === entry.kind ? existing : {...getNewOwner(parent, chooseOwner), mode: newMode};
+		const isCopied = !isImplied(path) && !keepsAccess(path);
+		const {uid, gid} = owner === true && isCopied ? entry : base;
+		if (perms === true && isCopied) return {uid, gid, mode: entry.mode};
+		const followsSource = executability === true && entry.kind === 'file';
+		return {uid, gid, mode: followsSource ? copyExecutability(base.mode, entry.mode) : base.mode};
+	}
+
+	#assign(path: BytePath, entry: DigestedFile, undeclared: EntryAccess): void {
+		const [{kind}, {current, rules, isPassage}] = [entry, this.#basis];
+		const access = {...applyAccessRules(isPassage(path) ? [] : rules, path, kind, undeclared)};
+		const existing = current.get(path);
+		// A stored rule is not a part of this deployment, so it does not undo a later chmod.
+		if (
+			existing?.kind === kind &&
+			this.#flags.widen !== true &&
+			this.#findModeRule(path, kind)?.origin === 'stored'
+		)
+			access.mode &= existing.mode | ~(kind === 'directory' ? 0o077 : SHARED_BITS);
+		const mode = kind === 'file' ? (this.#flags.mode ?? access.mode) : access.mode;
+		this.assigned.set(path, {...entry, ...access, mode});
+	}
+
+	#findModeRule(path: BytePath, kind: ScannedFile['kind']): AccessRule | undefined {
+		return this.#basis.rules.findLast(
+			({mode, origin, matches}) =>
+				mode !== undefined && origin !== 'shared' && matches(path, kind === 'directory'),
+		);
+	}
+
+	#checkModeOption(path: BytePath, undeclared: EntryAccess): void {
+		const {mode} = this.#flags;
+		if (mode === undefined || this.#findModeRule(path, 'file') === undefined) return;
+		const declared = applyAccessRules(this.#basis.rules, path, 'file', undeclared).mode;
+		if ((mode & ~declared & SHARED_BITS) !== 0)
+			this.widened.push(
+				`${displayPath(path)}: ${declared.toString(8)} in ${ACCESS_FILE} -> ${mode.toString(8)}`,
+			);
+	}
+
+	/**
+	 * @param entry Has the access for which nothing is declared.
+	 * @param original The private file of which it is a copy.
+	 */
+	#protectSecret(path: BytePath, entry: DigestedFile, kind?: SecretKind, original?: BytePath): void {
+		const [name, {mode, perms, isDraft}] = [displayPath(path), this.#flags];
+		const narrow = (): void => this.#assign(path, entry, {...entry, mode: entry.mode & OWNER_ONLY});
+		if (kind === 'private key' && this.#basis.current.get(path)?.kind !== 'file' && perms !== true) narrow();
+		if (!this.#isPublic(path) || (kind ?? original) === undefined) return;
+		if (mode !== undefined || this.#findModeRule(path, 'file') !== undefined) {
+			if (kind === 'private key') this.warnings.set(path, `every user can read the private key in ${name}`);
+		} else if (kind !== undefined && this.#wasPublic(path, kind))
+			this.warnings.set(
+				path,
+				`every user can read the ${kind} in ${name}; declare its mode in ${ACCESS_FILE}`,
+			);
+		else if (kind === 'private key') {
+			narrow();
+			this.warnings.set(
+				path,
+				`only the owner can read the private key in ${name}, unless ${ACCESS_FILE} declares a mode`,
+			);
+		} else if (isDraft === true) narrow();
+		else
+			this.undeclared.set(
+				path,
+				original === undefined ? name : `${name}, a copy of ${displayPath(original)}`,
+			);
+	}
+
+	/** Whether all users can read such a secret at a path already. A narrower mode would lock its service out. */
+	#wasPublic(path: BytePath, kind: SecretKind): boolean {
+		const {current, readCurrent} = this.#basis;
+		if (current.get(path)?.kind !== 'file' || !isPublicIn([current], path)) return false;
+		const former = recognizeSecret(path, readCurrent(path));
+		return kind === 'private key' ? former === kind : former !== undefined;
+	}
+
+	/** Gives a file the access of its former name, or less if its directories protect it less. */
+	#protectMoved(path: BytePath, entry: DigestedFile, origin: BytePath): void {
+		const [{perms, owner}, {current}] = [this.#flags, this.#basis];
+		const former = current.get(origin)!;
+		const directories = listParents(path).map(each => this.assigned.get(each)!);
+		const isProtected = listParents(origin).every(each => isProtectedLike(directories, current.get(each)!));
+		const allowed = isProtected ? former.mode & 0o777 : former.mode & OWNER_ONLY;
+		const {uid, gid} = owner === true ? entry : former;
+		const mode = perms === true ? entry.mode & (allowed | ~0o077) : copyExecutability(allowed, entry.mode);
+		this.#assign(path, entry, {uid, gid, mode});
+		const [name, access] = [displayPath(path), describeAccess(this.assigned.get(path)!)];
+		if (this.#isPublic(path))
+			this.widened.push(`${name}: ${access}, with the content of the private file ${displayPath(origin)}`);
+		else if (this.#findModeRule(path, 'file') === undefined && this.assigned.get(path)!.mode !== entry.mode)
+			this.warnings.set(
+				path,
+				`${name} gets ${access}, because it has the content of the private file ${displayPath(origin)}; declare its mode in ${ACCESS_FILE}`,
+			);
+	}
+}
+
+/**
+ * Returns the entries with the owners and modes that they get.
+ * @param entries Each directory precedes its contents.
+ * @returns `warnings` matter only for the files that change. `widened` describes the files that need `--widen`, besides those of `listWiderModes`.
+ * @throws HekafsError HEKAFS_REFUSED if all users could read a credential whose mode is not declared.
+ */
+export const assignAccess = (
+	entries: DigestedTree,
+	flags: AccessFlags,
+	basis: AccessBasis,
+): {
+	readonly assigned: DigestedTree;
+	readonly warnings: ReadonlyMap<BytePath, string>;
+	readonly widened: readonly string[];
+} => {
+	const assignment = new AccessAssignment(flags, basis);
+	for (const [path, entry] of entries) assignment.add(path, entry);
+	const [{undeclared}, {directory, place}] = [assignment, basis.declaration];
+	if (undeclared.size === 0) return assignment;
+	const lines = [...undeclared.keys()].map(path => `\n  ${formatAccessLine(directory, path, '0600')}`);
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`every user could read these credentials, because their mode is not declared:${formatList([...undeclared.values()])}`,
+		{
+			remedy: `Nothing was changed. Declare 0600, or 0640 root GROUP for a service without root, or 0644 if a file is no secret. ${place}:${lines.join('')}`,
+		},
+	);
+};
