@@ -183,15 +183,17 @@ export const readStoredRules = async (
 
 /**
  * Compares the rules with the entries of their source, given by their paths in the filesystem.
- * @returns A warning for each rule that matches nothing, and the other rules.
+ * @param kept The entries that stay in the tree. A rule may be meant for one that is deployed separately.
+ * @returns A warning for each rule that matches nothing, and the rules that match an entry of the source.
  * @throws HekafsError HEKAFS_USAGE if another reading of such a rule matches an entry that no rule covers.
  */
 export const checkAccessRules = async (
 	rules: readonly AccessRule[],
 	entries: TreeScan,
+	kept: TreeScan,
 ): Promise<{readonly warnings: string[]; readonly used: AccessRule[]}> => {
-	const unmatched = rules.filter(({matches}) => findMatch(entries, matches) === undefined);
-	const used = rules.filter(rule => !unmatched.includes(rule));
+	const used = rules.filter(({matches}) => findMatch(entries, matches) !== undefined);
+	const unmatched = rules.filter(rule => !used.includes(rule) && findMatch(kept, rule.matches) === undefined);
 	const problems = [];
 	for (const {label, compileOthers} of unmatched) {
 		const others = await compileOthers();

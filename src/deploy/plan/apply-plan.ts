@@ -81,8 +81,11 @@ const collectRules = async (
 		([path, {kind}]) => kind === 'directory' && deployed.get(path)?.kind === kind && stays(path),
 	);
 	const stored = await readStoredRules({root, tree, isConfined}, new Map(directories), deployed);
+	const kept = [...current].filter(
+		([path, {kind}]) => !removes || exclusions?.matches(path, kind === 'directory'),
+	);
 	const {warnings, used} =
-		found === undefined ? {warnings: [], used: rules} : await checkAccessRules(rules, found);
+		found === undefined ? {warnings: [], used: rules} : await checkAccessRules(rules, found, new Map(kept));
 	return {rules: sortRules([...stored, ...used]), warnings};
 };
 

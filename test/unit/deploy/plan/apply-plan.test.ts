@@ -355,6 +355,12 @@ test('a rule or an exclusion for .env is not meant for example.env', async t => 
 	]);
 });
 
+test('a rule for a file that stays in the tree is no mistake', async t => {
+	const cwd = prepare(t, "touch root/p/db.env; echo '/db.env 0600' >src/.hekafs-access");
+	t.deepEqual(await plan(cwd, {delete: true}, {exclude: ['db.env']}), ['make p/.hekafs-access 644']);
+	t.is((await plan(cwd, {delete: true})).at(-1), '.hekafs-access:1: /db.env matches nothing');
+});
+
 const narrowed = (name: string): string =>
 	`only the owner can read the private key in p/${name}, unless .hekafs-access declares a mode`;
 
