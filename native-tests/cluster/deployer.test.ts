@@ -99,7 +99,15 @@ nativeTest(
 		);
 		const confirmed = await user(
 			0,
-			`echo apply | script -qec 'hfs_config apply shop sites/shop --exclude "*.pid"' /dev/null`,
+			`echo apply | CI= script -qec 'hfs_config apply shop sites/shop --exclude "*.pid"' /dev/null`,
+		);
+		t.regex(confirmed, /\+two/);
+		t.notRegex(
+			await user(
+				0,
+				`CI=true script -qec 'hfs_config apply - sites/shop/conf --dry-run <.git/HEAD' /dev/null`,
+			),
+			/refs/,
 		);
 		await root(0, `cmp ci/shop/large ${SHOP}/large; test ! -e ${SHOP}/a.pid`);
 		t.regex(await user(0, 'hfs_config diff sites/shop/conf'), /^-one\n\+two$/m);
@@ -115,8 +123,11 @@ nativeTest(
 			/your copies are in [^]*rejects that version: typo/,
 		);
 		await user(0, 'grep -rq typo .tmp; EDITOR="sed -i s/one/three/" hfs_config edit sites/shop/conf');
-		const failed = await user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes');
-		t.regex(failed, /^h1: shop: failed: exited with code 1 bad\n[^]*the change was rolled back$/m);
+		const fail = async (): Promise<string> => user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes');
+		// The hook could have quoted a.key.
+		t.regex(await fail(), /^h1: shop: failed: the cause is shown only to root/m);
+		await root(0, `rm ${SHOP}/a.key`);
+		t.regex(await fail(), /^h1: shop: failed: exited with code 1 bad\n[^]*the change was rolled back$/m);
 		t.regex(
 			await user(1, 'echo bad | hfs_config apply - sites/shop/conf --yes --no-rollback'),
 			/stays in place/,
@@ -250,7 +261,7 @@ nativeTest(NEEDS, 'no command of a grant reveals or changes anything outside its
 	await expect(
 		6,
 		'hfs_config apply src t/app --dry-run --grant /srv/reader.grant',
-		/the grant reader may not deploy/,
+		/the grant reader may not review/,
 	);
 });
 

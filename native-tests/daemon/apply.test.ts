@@ -89,7 +89,9 @@ nativeTest(
 		const first = await json('umask 077; git -C src archive HEAD | hfs apply - deep/p --yes');
 		t.is(await sh('diff -r --no-dereference first mnt/deep/p; stat -c %a mnt/deep/p'), '755\n');
 		await sh(`cd src; rm -r d; echo two | tee a b d >${ODD}; tar -czf ../second.tgz .`);
-		const output = await sh('SUDO_USER=alice hfs apply second.tgz deep/p --yes --delete -m "second release"');
+		const output = await sh(
+			'SUDO_USER=alice hfs apply second.tgz deep/p --yes --diff --delete -m "second release"',
+		);
 		t.regex(output, /^-one\n\+two$/m);
 		await sh('rm -r src/.git; diff -r --no-dereference src mnt/deep/p');
 		t.regex(
