@@ -35,15 +35,15 @@ const entrySchema = z.object({
 	/** Only of a follower: the ID of its grant. */
 	grant: z.string().optional(),
 });
-type Entry = z.output<typeof entrySchema>;
+type StoredRead = z.output<typeof entrySchema>;
 
 type FollowerRead = Pick<GrantContext, 'grant' | 'machine'> & {readonly timeMs: number};
 
 /** The line break comes first, so that an append that was cut short damages no other entry. */
-const encodeEntry = (entry: Entry): string => `\n${JSON.stringify(entry)}`;
+const encodeEntry = (entry: StoredRead): string => `\n${JSON.stringify(entry)}`;
 
 /** Skips damaged lines. */
-const decodeEntries = (lines: readonly string[]): Entry[] =>
+const decodeEntries = (lines: readonly string[]): StoredRead[] =>
 	lines.flatMap(line => {
 		const decoded = decodeJson(Buffer.from(line), entrySchema, Infinity);
 		return decoded.ok ? [decoded.value] : [];
@@ -65,7 +65,7 @@ const shortenPaths = (paths: readonly BytePath[]): readonly BytePath[] => {
 };
 
 /** Shares the space among grants, and then among paths, so that a reader in a loop evicts only its own repetitions. */
-const selectRetained = (entries: readonly Entry[], limitBytes: number): readonly Entry[] => {
+const selectRetained = (entries: readonly StoredRead[], limitBytes: number): readonly StoredRead[] => {
 	const candidates = entries.toReversed().map(entry => ({
 		entry,
 		bytes: Buffer.byteLength(encodeEntry(entry)),
@@ -102,7 +102,7 @@ export class PrivateReads implements ReadLog {
 	}
 
 	/** Stores the entry of a command. @throws As `GrantRegistry.add`. */
-	async addCommand({paths, ...read}: Omit<Entry, 'timeMs' | 'grant'>): Promise<void> {
+	async addCommand({paths, ...read}: Omit<StoredRead, 'timeMs' | 'grant'>): Promise<void> {
 		const entry = {timeMs: Date.now(), ...read, paths: shortenPaths(paths)};
 		await this.#append(await this.#options.openForWriting(), entry);
 	}
@@ -154,7 +154,7 @@ export class PrivateReads implements ReadLog {
 		if (this.#pending.size === 0) return;
 		const files = await this.#options.openForWriting();
 		const recorded = this.#recorded ?? new Map<string, Map<string, number>>();
-		const remember = ({grant, author, timeMs}: Entry): void => {
+		const remember = ({grant, author, timeMs}: StoredRead): void => {
 			if (grant !== undefined) recorded.getOrInsertComputed(grant, () => new Map()).set(author, timeMs);
 		};
 		if (this.#recorded === undefined)
@@ -174,7 +174,7 @@ export class PrivateReads implements ReadLog {
 		}
 	}
 
-	async #append(files: BackingCalls, entry: Entry): Promise<void> {
+	async #append(files: BackingCalls, entry: StoredRead): Promise<void> {
 		const {self, fileBytes = FILE_BYTES} = this.#options;
 		const file = `${DIRECTORY}/${self}`;
 		await this.#lock(async () => {
