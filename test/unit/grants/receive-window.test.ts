@@ -34,7 +34,7 @@ const startMember = async (t: ExecutionContext) => {
 			yield String(await count(input));
 		},
 	});
-	const credential = await member.createGrant({deploy: ['a']});
+	const credential = await member.createGrant({read: ['a']});
 	return async (shape: LinkShape) => {
 		const link = await startShapedLink(t, member.node.port, shape);
 		const members = [{...member.getContact(), port: link.port}];
