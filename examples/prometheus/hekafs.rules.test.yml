@@ -48,6 +48,24 @@ tests:
         }
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 30m}
 
+  - name: a grant expires, and is revoked later
+    interval: 1m
+    input_series:
+      - {series: 'hekafs_grants_expiring{instance="h1:8080"}', values: '0x9 1x9 0x19'}
+      - {series: 'hekafs_grants_expiring{instance="h2:8080"}', values: '0x9 1x9 0x19'}
+      - {series: 'hekafs_grants_expired{instance="h1:8080"}', values: '0x19 1x9 0x9'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 9m}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="HekafsGrantExpiring"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 28m
+        exp_samples:
+          - {labels: '{alertname="HekafsGrantExpired"}', value: 1}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m}
+
   - name: a backup is missing or old
     interval: 1m
     input_series:

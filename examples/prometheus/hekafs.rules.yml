@@ -140,6 +140,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has not seen the last {{ $value }} changes of node {{ $labels.node }}'
           description: 'On that node, run: hfs_config status'
+      - alert: HekafsGrantExpiring
+        expr: max by (job) (hekafs_grants_expiring) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a grant expires soon, and its holder will lose access'
+          description: 'On any node, run: hfs_config doctor'
+      - alert: HekafsGrantExpired
+        expr: max by (job) (hekafs_grants_expired) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a grant has expired and is not revoked, so its followers keep outdated files'
+          description: 'On any node, run: hfs_config doctor'
       # Also fires if no node has made a backup, or the node that makes them is down.
       - alert: HekafsBackupOld
         expr: count by (job) (hekafs_gate_open) unless min by (job) (hekafs_backup_age_seconds) < 2 * 86400

@@ -84,6 +84,50 @@ const checkFiles = async (t: ExecutionContext, host: Host, follower: HostProcess
 	t.is((await host.exec(['grep', '-r', 'secret\\|db', '/srv/a/web'])).exitCode, 1);
 };
 
+/** The grant `a` reads web. */
+const checkAudit = async (t: ExecutionContext, host: Host): Promise<void> => {
+	const token = await runHfsConfig(
+		host,
+		'grant',
+		'create',
+		'b',
+		'--read',
+		'db',
+		'--review',
+		'web',
+		'--expires',
+		'10s',
+	);
+	await host.run([...HFS_CONFIG, 'grant', 'redeem', '--out', '/srv/b.grant'], {input: token});
+	await host.shell(`chmod 600 ${ROOT}/db/key && ln -s ../db ${ROOT}/web/db`);
+	const fetch = [...HFS_CONFIG, 'follow', '--once', '/srv/b', '--grant', '/srv/b.grant'];
+	await host.run(fetch);
+	t.regex(
+		await runHfsConfig(host, 'log', 'db/key', '--user', 'grant:b'),
+		/^\S+ h1 grant:b \(h1\) follow db \(read private content\)\s*$/,
+	);
+	t.regex(await runHfsConfig(host, 'log'), /create grant b by \S+: read db; review web; expires 2/);
+	await waitFor(
+		async () =>
+			/^hekafs_grants_expired 1$/m.test(
+				await host.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:8080/metrics']),
+			),
+		{
+			what: 'the grant expires',
+		},
+	);
+	t.regex((await host.exec(fetch)).stderr, /the grant b expired at /);
+	t.is(await host.readFile('/srv/b/db/key'), 'secret\n');
+	t.regex(
+		await runHfsConfig(host, 'grant', 'list', 'web/db/key'),
+		/^GRANT.*\nb +grant expired +may have copies \(was db\/key: read with private files\) .*\s*$/,
+	);
+	await runHfsConfig(host, 'status');
+	await runHfsConfig(host, 'grant', 'revoke', '--expired', 'b');
+	t.is((await host.exec(fetch)).exitCode, 6);
+	t.is(await host.shell('ls /srv/b'), '');
+};
+
 nativeTest(
 	NEEDS,
 	'a follower without root has its directory, drops purged files, and erases all after a revocation',
@@ -116,6 +160,7 @@ nativeTest(
 
 		await using restarted = await startFollower(host, 'a');
 		t.is(await host.readFile('/srv/a/web/release'), '2\n');
+		await checkAudit(t, host);
 		await runHfsConfig(host, 'grant', 'revoke', 'a');
 		t.is(await restarted.exited, 6, restarted.output());
 		t.is(await host.shell('ls /srv/a'), '');

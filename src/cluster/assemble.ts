@@ -40,6 +40,7 @@ export interface ClusterDependencies extends Omit<
 	readonly repair: RepairParts;
 	readonly reloader: Reloader;
 	readonly grantLog: MemberLog & ReadLog;
+	readonly listGrantExpiries: () => StatusReport['grantExpiries'];
 	/** Call it only after the assembly. */
 	readonly getFollowers: () => Required<Pick<TurnPeers, 'relay'>> & KnownFollowers;
 	/** Returns undefined until the overlay is mounted. */
@@ -47,7 +48,7 @@ export interface ClusterDependencies extends Omit<
 }
 
 const createReporter = (
-	{settings, node, loop, keys, discovery, store, repair, getOverlay}: ClusterDependencies,
+	{listGrantExpiries, settings, node, loop, keys, discovery, store, repair, getOverlay}: ClusterDependencies,
 	plugins: Plugins,
 ): Reporter =>
 	new Reporter(
@@ -65,6 +66,7 @@ const createReporter = (
 				history: {...store.history.report(), reverted: repair.revertedFiles.report()},
 				backupAsOf: store.lastBackup.asOf,
 				formerMembers: listFormerMembers(keys.keyring),
+				grantExpiries: listGrantExpiries(),
 				writers: store.journal.busyWriters.list(),
 				plugins: plugins.report(),
 			}),
@@ -144,6 +146,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 	});
 	const followers: KnownFollowers = {
 		list: async question => dependencies.getFollowers().list(question),
+		isValidGrant: id => dependencies.getFollowers().isValidGrant(id),
 		mayBeFailingOver: path => dependencies.getFollowers().mayBeFailingOver(path),
 	};
 	const handlers: Omit<RouteHandlers, 'grants' | 'followers'> = {

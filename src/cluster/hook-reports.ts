@@ -33,11 +33,14 @@ export interface HookReport {
 export interface KnownFollowers {
 	/** Lists the followers of all members that respond; with a question, those that it concerns. */
 	readonly list: (question?: FollowerQuestion) => Promise<readonly ListedFollower[]>;
+	/** False once the grant with this ID is revoked or has expired. */
+	readonly isValidGrant: (id: string) => boolean;
 	/** Whether followers of a path may be missing from the list, because their member has just failed. `list` can reveal that. */
 	readonly mayBeFailingOver: (path: BytePath) => boolean;
 }
 
 export const NO_FOLLOWERS: KnownFollowers = {
+	isValidGrant: () => false,
 	list: async () => Promise.resolve([]),
 	mayBeFailingOver: () => false,
 };
@@ -57,7 +60,7 @@ interface Participant {
  * @param onProgress Called when a follower has received more of the files. Repeating a transfer does not count.
  */
 const findFollowers = async (
-	{list, mayBeFailingOver}: KnownFollowers,
+	{list, isValidGrant, mayBeFailingOver}: KnownFollowers,
 	question: FollowerQuestion,
 	clock: Clock,
 	onProgress: () => void,
@@ -92,6 +95,8 @@ const findFollowers = async (
 				return listed.answer ?? {isComplete: warning !== undefined, results: [], warning};
 			},
 			getAbsence() {
+				// The gateway has disconnected it, so its silence is no failure of a hook.
+				if (!isValidGrant(first.grant)) return {isDown: true, vanished: []};
 				// A follower needs a moment to reach another member.
 				const running = last.goneMs === null ? last.hooks.filter(({state}) => state === 'running') : [];
 				const isGone = clock.now() - seenMs >= (running.length > 0 ? times.turnLostMs : times.failureGraceMs);

@@ -3,6 +3,7 @@ import {runControlCommand, assembleCluster, type ClusterParts} from '../cluster/
 import {MachineService} from '../cluster/identity/service.ts';
 import {DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {assembleGrants, type GrantParts} from '../grants/assemble.ts';
+import {listExpiries} from '../grants/records.ts';
 import {assembleControlPlane, createOverlayControl} from '../heal/assemble.ts';
 import {isDisconnected, isFullyConnected} from '../heal/probe.ts';
 import {isSetInUse} from '../heal/cluster-view.ts';
@@ -167,6 +168,7 @@ export class Components {
 			repair: this.repair,
 			getOverlay,
 			grantLog,
+			listGrantExpiries: () => listExpiries(this.grants.registry.entries, Date.now()),
 			getFollowers: () => this.grants.followers,
 		};
 		this.cluster = assembleCluster(upper);

@@ -98,6 +98,7 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 		hooks: cluster.plugins.hooks,
 		hasQuorum: () => hasQuorum(node),
 		listGrants: () => registry.grants,
+		listExpiredGrants: () => registry.expiredGrants,
 		recordRead: async context => reads.addFollower(context),
 		listPeers: () =>
 			discovery

@@ -81,7 +81,7 @@ export interface GrantContext {
 	readonly machine: string;
 	/** The client's IP address. */
 	readonly address: string;
-	/** Aborted when the client disconnects, the grant is revoked or the daemon stops. */
+	/** Aborted when the client disconnects, the grant is revoked or expires, or the daemon stops. */
 	readonly signal: AbortSignal;
 }
 

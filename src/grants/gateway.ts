@@ -1,6 +1,7 @@
 /**
  * The only server that accepts the key of a grant. It shares hekafsd's port, but no route, connection slot or key list
- * with the peer API. Each request is checked against the registry, and a revocation ends those in progress.
+ * with the peer API. Each request is checked against the registry, and a revocation or an expiry ends those in
+ * progress.
  */
 import {type IncomingHttpHeaders, performServerHandshake, type ServerHttp2Session} from 'node:http2';
 import {type Socket} from 'node:net';
@@ -35,6 +36,7 @@ import {
 	ROTATIONS_PATH,
 } from './protocol.ts';
 import {ReceiveWindow} from './receive-window.ts';
+import {getExpiryMs} from './records.ts';
 import {type GrantRegistry} from './registry.ts';
 
 /** Connections without a valid key. A new one evicts the oldest. */
@@ -307,8 +309,12 @@ export class Gateway implements GatewayPort {
 		// A new connection is better served by a member that can write.
 		if (registry.currentForMs <= 0 || (grant === undefined && !registry.isAvailable))
 			throw unavailableError();
-		if (entry !== undefined) return entry.grant;
-		throw new KeyError('HEKAFS_UNAUTHENTICATED', 'the cluster has no grant for this key', {remedy});
+		if (entry === undefined)
+			throw new KeyError('HEKAFS_UNAUTHENTICATED', 'the cluster has no grant for this key', {remedy});
+		if (Date.now() < getExpiryMs(entry)) return entry.grant;
+		// Not HEKAFS_KEY_REVOKED, on which a follower erases its files.
+		const problem = `the grant ${entry.grant.name} expired at ${entry.create.grantExpiresAt!}`;
+		throw new KeyError('HEKAFS_UNAUTHENTICATED', problem, {remedy});
 	}
 
 	/** When all slots are in use, a connection replaces one of the grant that has the most, so no grant locks another out. */
@@ -354,6 +360,7 @@ export class Gateway implements GatewayPort {
 
 	/** Closes the connections that a new request would fail on. It has its own timer, because a read of the volume may hang. */
 	#checkConnections(): void {
+		const nowMs = Date.now();
 		for (const connection of this.#connections)
 			try {
 				this.#authenticate(connection);
@@ -362,7 +369,11 @@ export class Gateway implements GatewayPort {
 			}
 		this.#cancelCheck();
 		const {clock, registry} = this.#options;
-		if (this.isInUse) this.#cancelCheck = clock.after(registry.currentForMs, () => this.#checkConnections());
+		if (!this.isInUse) return;
+		// Of all grants, since the holder of any may connect before the next check.
+		const expiriesMs = registry.entries.map(entry => getExpiryMs(entry) - nowMs).filter(ms => ms > 0);
+		const delayMs = Math.min(registry.currentForMs, ...expiriesMs);
+		this.#cancelCheck = clock.after(delayMs, () => this.#checkConnections());
 	}
 
 	#close(connection: Connection, error: HekafsError): void {

@@ -5,6 +5,7 @@
 import * as z from 'zod';
 import {grantSpecSchema} from '../cluster/api/grants-protocol.ts';
 import {formatSchema, nodeUuidSchema, type Parsed, timeSchema, UNKNOWN_FORMAT} from '../membership/schema.ts';
+import {type StatusReport} from '../membership/report.ts';
 import {displayPath, type GrantLine} from '../store/journal/log.ts';
 import {isWithin} from '../system/util/byte-path.ts';
 import {type Grant, isNormalPath} from './grant.ts';
@@ -27,6 +28,7 @@ export const grantRecordSchema = z.discriminatedUnion('kind', [
 			author: z.string(),
 			/** SHA-256 of the token's secret. */
 			tokenHash: z.string(),
+			/** Of the token. Never after `grantExpiresAt`. */
 			expiresAt: timeSchema,
 		})
 		.refine(
@@ -44,8 +46,12 @@ type RecordOf<Kind> = Extract<GrantRecord, {kind: Kind}>;
  * Returns the oldest format that states a grant's rights exactly. Version 0.6.0 ignores unknown fields, and serves no grant
  * in format 2.
  */
-export const chooseFormat = ({read, deploy, review}: Parsed<typeof grantSpecSchema>): 1 | 2 =>
-	review.length === 0 && deploy.every(path => read.some(directory => isWithin(path, directory))) ? 1 : 2;
+export const chooseFormat = ({read, deploy, review, grantExpiresAt}: Parsed<typeof grantSpecSchema>): 1 | 2 =>
+	grantExpiresAt === undefined &&
+	review.length === 0 &&
+	deploy.every(path => read.some(directory => isWithin(path, directory)))
+		? 1
+		: 2;
 
 /** Matches the result of `nameRecord`. */
 export const RECORD_NAME = /^([0-9a-f]{16})\.(create|redeem|revoke)$/;
@@ -75,23 +81,52 @@ export const groupRecords = (records: ReadonlyMap<string, GrantRecord>): readonl
 			return {grant, create, redeem: find('redeem'), revoke: find('revoke')};
 		});
 
+/** Returns when a grant ends, in ms since the epoch; Infinity if it does not. */
+export const getExpiryMs = ({create: {grantExpiresAt}}: GrantEntry): number =>
+	grantExpiresAt === undefined ? Infinity : Date.parse(grantExpiresAt);
+
 /** A grant is `pending` until its token is redeemed or has expired. */
 export const getGrantState = (
-	{create, redeem, revoke}: GrantEntry,
+	entry: GrantEntry,
 	nowMs: number,
 ): 'pending' | 'active' | 'expired' | 'revoked' => {
+	const {create, redeem, revoke} = entry;
 	if (revoke !== undefined) return 'revoked';
-	if (redeem !== undefined) return 'active';
+	if (redeem !== undefined) return nowMs < getExpiryMs(entry) ? 'active' : 'expired';
 	return nowMs < Date.parse(create.expiresAt) ? 'pending' : 'expired';
 };
 
+/** Whether a grant has a holder, has expired, and is not revoked. Its followers then still have their files. */
+export const awaitsRevocation = (entry: GrantEntry, nowMs: number): boolean =>
+	entry.redeem !== undefined && getGrantState(entry, nowMs) === 'expired';
+
+/** A warning begins this long before an expiry, but not before the last quarter of the grant's lifetime. */
+const WARNING_MS = 14 * 86_400_000;
+
+/** Lists the grants with a holder that expire soon, or have expired and are not revoked. */
+export const listExpiries = (
+	entries: readonly GrantEntry[],
+	nowMs: number,
+): NonNullable<StatusReport['grantExpiries']> =>
+	entries.flatMap(entry => {
+		const {name, at, grantExpiresAt: expiresAt} = entry.create;
+		if (expiresAt === undefined || entry.redeem === undefined || entry.revoke !== undefined) return [];
+		const endMs = getExpiryMs(entry);
+		const warningMs = Math.min(WARNING_MS, (endMs - Date.parse(at)) / 4);
+		return nowMs < endMs - warningMs ? [] : [{name, expiresAt, hasExpired: nowMs >= endMs}];
+	});
+
 /** Describes a grant for `grant list` and the audit log. */
-export const describeGrant = ({grant: {id, name, read, deploy, review}}: GrantEntry): GrantLine['grant'] => ({
+export const describeGrant = ({
+	grant: {id, name, read, deploy, review},
+	create,
+}: GrantEntry): GrantLine['grant'] => ({
 	id,
 	name,
 	read: read.map(displayPath),
 	deploy: deploy.map(displayPath),
 	review: review.map(displayPath),
+	expiresAt: create.grantExpiresAt ?? null,
 });
 
 /** Converts grants to lines of the audit log, oldest first. */

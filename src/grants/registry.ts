@@ -24,6 +24,8 @@ import {TaskEvent} from '../system/util/tasks.ts';
 import {type Clock, pollUntil, sleep} from '../system/util/wait.ts';
 import {type Grant} from './grant.ts';
 import {
+	awaitsRevocation,
+	getGrantState,
 	type GrantEntry,
 	type GrantRecord,
 	grantRecordSchema,
@@ -100,9 +102,16 @@ export class GrantRegistry {
 		}
 	}
 
-	/** The grants that have a key and are not revoked. */
+	/** The grants that have a key, and are neither revoked nor expired. */
 	get grants(): readonly Grant[] {
-		return this.entries.flatMap(({grant, redeem, revoke}) => (redeem && !revoke ? [grant] : []));
+		const nowMs = Date.now();
+		return this.entries.flatMap(entry => (getGrantState(entry, nowMs) === 'active' ? [entry.grant] : []));
+	}
+
+	/** See `awaitsRevocation`. */
+	get expiredGrants(): readonly Grant[] {
+		const nowMs = Date.now();
+		return this.entries.flatMap(entry => (awaitsRevocation(entry, nowMs) ? [entry.grant] : []));
 	}
 
 	/** For how much longer this member may assume that it has missed no revocation; at most 0 if it may not. */

@@ -15,7 +15,7 @@ import {type Applicant} from './gateway.ts';
 import {isNormalPath} from './grant.ts';
 import {type PrivateReads} from './private-reads.ts';
 import {type MemberContact, type SessionUpdate} from './protocol.ts';
-import {chooseFormat, describeGrant, getGrantState, type GrantEntry} from './records.ts';
+import {chooseFormat, describeGrant, getExpiryMs, getGrantState, type GrantEntry} from './records.ts';
 import {CURRENT_FOR_MS, type GrantRegistry} from './registry.ts';
 
 /** A terminal accepts lines of up to 4 KiB. */
@@ -51,7 +51,7 @@ export class GrantService implements Service<'grants'> {
 		this.#options = options;
 	}
 
-	/** @throws HekafsError HEKAFS_USAGE for an invalid directory; HEKAFS_REFUSED if the name is taken. */
+	/** @throws HekafsError HEKAFS_USAGE for an invalid directory or expiry; HEKAFS_REFUSED if the name is taken. */
 	async create(
 		{grant: spec, author, ttlMs}: ControlRequest<'/v1/grant-create'>,
 		{line}: ControlContext,
@@ -63,13 +63,17 @@ export class GrantService implements Service<'grants'> {
 			throw new HekafsError('HEKAFS_USAGE', `cannot grant access to ${displayPath(invalid ?? '')}`, {
 				remedy: `Name directories below ${mountpoint}. Only members have access to the whole tree.`,
 			});
+		const {grantExpiresAt = null} = spec;
+		const endMs = grantExpiresAt === null ? Infinity : Date.parse(grantExpiresAt);
+		if (endMs <= Date.now())
+			throw new HekafsError('HEKAFS_USAGE', `the expiry ${grantExpiresAt!} is not in the future`);
 		await registry.sync();
 		if (registry.entries.some(entry => entry.grant.name === spec.name && isUsable(entry)))
 			throw new HekafsError('HEKAFS_REFUSED', `the grant ${spec.name} already exists`, {
 				remedy: `Choose another name, or first run: hfs_config grant revoke ${spec.name}`,
 			});
 		const [id, secret] = [randomBytes(8).toString('hex'), randomBytes(16).toString('base64url')];
-		const expiresAt = new Date(Date.now() + ttlMs).toISOString();
+		const expiresAt = new Date(Math.min(Date.now() + ttlMs, endMs)).toISOString();
 		await registry.add({
 			...this.#stamp(id),
 			kind: 'create',
@@ -81,7 +85,11 @@ export class GrantService implements Service<'grants'> {
 		});
 		void this.#askPeers();
 		line(
-			JSON.stringify({token: formatGrantToken({id, secret, members: this.#listFirstContacts()}), expiresAt}),
+			JSON.stringify({
+				token: formatGrantToken({id, secret, members: this.#listFirstContacts()}),
+				expiresAt,
+				grantExpiresAt,
+			}),
 		);
 		return {text: ''};
 	}
@@ -122,21 +130,18 @@ export class GrantService implements Service<'grants'> {
 		return {name: grant.name, members: this.#listFirstContacts()};
 	}
 
-	/** Revokes all grants of a name: two members may have created it at once. @throws HekafsError HEKAFS_USAGE */
-	async revoke({name, author}: ControlRequest<'/v1/grant-revoke'>): Promise<ControlResult> {
-		const {registry} = this.#options;
-		await registry.sync();
-		const named = registry.entries.filter(({grant}) => grant.name === name);
-		if (named.length === 0)
-			throw new HekafsError('HEKAFS_USAGE', `there is no grant ${name}`, {
-				remedy: 'See `hfs_config grant list`.',
-			});
-		// The last one again, in case an earlier attempt was interrupted.
-		for (const {grant} of named.filter(entry => entry.revoke === undefined || entry === named.at(-1)))
-			await registry.add({...this.#stamp(grant.id), kind: 'revoke', author});
-		const {silent} = await this.#askPeers();
-		const delay = ` No answer from ${silent.join(', ')}, where it stops working within ${CURRENT_FOR_MS / 1000} s.`;
-		return {text: `Revoked the grant ${name}.${silent.length > 0 ? delay : ''}`};
+	/**
+	 * Revokes all grants of a name, so that no holder of that name keeps access or files. Earlier ones may have expired, and
+	 * two members may have created it at once.
+	 * @throws HekafsError HEKAFS_USAGE
+	 */
+	async revoke(request: ControlRequest<'/v1/grant-revoke'>): Promise<ControlResult> {
+		return this.#revoke(request, 'grant', () => true);
+	}
+
+	/** Like `revoke`, but spares a new grant that has the name of an expired one. */
+	async revokeExpired(request: ControlRequest<'/v1/grant-revoke'>): Promise<ControlResult> {
+		return this.#revoke(request, 'expired grant', entry => getExpiryMs(entry) <= Date.now());
 	}
 
 	/** Without quorum, lists this member's copy. */
@@ -154,6 +159,7 @@ export class GrantService implements Service<'grants'> {
 				state: getGrantState(entry, Date.now()),
 				owners,
 				createdAt: entry.create.at,
+				redeemedAt: entry.redeem?.at ?? null,
 				lastContact: latest === undefined ? null : {...latest, connections},
 			};
 			line(JSON.stringify(row));
@@ -196,6 +202,28 @@ export class GrantService implements Service<'grants'> {
 		} finally {
 			unsubscribe();
 		}
+	}
+
+	async #revoke(
+		{name, author}: ControlRequest<'/v1/grant-revoke'>,
+		noun: string,
+		isSelected: (entry: GrantEntry) => boolean,
+	): Promise<ControlResult> {
+		const {registry} = this.#options;
+		await registry.sync();
+		const named = registry.entries.filter(entry => entry.grant.name === name && isSelected(entry));
+		if (named.length === 0)
+			throw new HekafsError('HEKAFS_USAGE', `there is no ${noun} ${name}`, {
+				remedy: 'See `hfs_config grant list`.',
+			});
+		// The last one again, in case an earlier attempt was interrupted.
+		for (const {grant} of named.filter(entry => entry.revoke === undefined || entry === named.at(-1)))
+			await registry.add({...this.#stamp(grant.id), kind: 'revoke', author});
+		const {silent} = await this.#askPeers();
+		const held = named.filter(({redeem, revoke}) => redeem !== undefined && revoke === undefined).length;
+		const what = held > 1 ? `${held} ${noun}s named` : `the ${noun}`;
+		const delay = ` No answer from ${silent.join(', ')}, where it stops working within ${CURRENT_FOR_MS / 1000} s.`;
+		return {text: `Revoked ${what} ${name}.${silent.length > 0 ? delay : ''}`};
 	}
 
 	#stamp(id: string) {

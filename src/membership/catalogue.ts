@@ -309,6 +309,24 @@ export const CATALOGUE = {
 			'Give it the same ID everywhere with `usermod -u` or `groupmod -g`, and deploy again.',
 		],
 	},
+	'grant-expired': {
+		finding: [
+			'keys',
+			'warning',
+			'its holder has no access, and its followers keep files that get no updates',
+		],
+		help: [
+			'A grant has expired, and is not revoked.',
+			'Give its holder a new grant if it needs one. Then run `hfs_config grant revoke --expired NAME`.',
+		],
+	},
+	'grant-expiring': {
+		finding: ['keys', 'warning', 'its holder will lose access, and its followers will get no updates'],
+		help: [
+			'A grant [expires soon](MONITORING.md#expiring-grants).',
+			'Give its holder a new grant if it needs one. Then revoke the old one.',
+		],
+	},
 	'no-trusted-xattrs': {
 		finding: [
 			'xattr',

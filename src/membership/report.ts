@@ -274,6 +274,10 @@ const reportSchema = z
 		backupAsOf: timeSchema.optional(),
 		/** The nodes that were removed; absent from the public report. */
 		formerMembers: z.array(z.object({uuid: nodeUuidSchema, name: addressSchema})).optional(),
+		/** See `listExpiries`; absent from the public report. */
+		grantExpiries: z
+			.array(z.object({name: z.string(), expiresAt: timeSchema, hasExpired: z.boolean()}))
+			.optional(),
 		mountpoint: pathSchema,
 	})
 	.refine(
@@ -295,7 +299,7 @@ export const withoutFileNames = (report: StatusReport): StatusReport => ({
  * @param isForMember Retain the validators' patterns and digests, with which a member finds the validators that it lacks.
  */
 export const toPublicReport = (full: StatusReport, {isForMember = false} = {}): StatusReport => {
-	const {formerMembers: _omitted, ...report} = withoutFileNames(full);
+	const {formerMembers: _members, grantExpiries: _grants, ...report} = withoutFileNames(full);
 	if (report.plugins === null) return report;
 	const {validators, hooks, problems} = report.plugins;
 	return {

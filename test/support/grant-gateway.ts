@@ -27,6 +27,7 @@ export interface GrantSpec {
 	readonly review?: readonly string[];
 	readonly owners?: Grant['owners'];
 	readonly ttlMs?: number;
+	readonly grantExpiresAt?: string;
 }
 
 interface GatewaySettings {
@@ -141,7 +142,10 @@ export const startGateway = async (
 			review: review.map(assumeBytePath),
 		};
 		const [issued] = await collectLines<{token: string}>(async context =>
-			service.create({grant: {name, ...paths, owners}, ttlMs, author: 'root@alpha'}, context),
+			service.create(
+				{grant: {name, ...paths, owners, grantExpiresAt: spec.grantExpiresAt}, ttlMs, author: 'root@alpha'},
+				context,
+			),
 		);
 		return parseGrantToken(issued!.token);
 	};

@@ -3,6 +3,7 @@ import {type CheckName, DOCTOR_CHECKS, FINDING_CODES} from '../../membership/cat
 import {parseNodeUuid} from '../../membership/ids.ts';
 import {checkAddressFamily, checkNames} from './examine-addresses.ts';
 import {checkRoutes} from './examine-links.ts';
+import {checkGrants} from './examine-grants.ts';
 import {checkMembers} from './examine-members.ts';
 import {checkReasons, checkReports} from './examine-reports.ts';
 import {type CheckItem, type Finding, type UncheckedItem} from './finding.ts';
@@ -113,7 +114,7 @@ const getResult = (
  */
 export const diagnose = (observed: Observations, local: readonly CheckItem[] = []): Diagnosis => {
 	const {uuid, hostname, backend} = observed.self;
-	const examiners = backend === 'gluster' ? [...CLUSTER_CHECKS, checkReasons] : [checkReasons];
+	const examiners = [...(backend === 'gluster' ? CLUSTER_CHECKS : []), checkGrants, checkReasons];
 	const items = [...local, ...examiners.flatMap(examine => [...examine(observed)])];
 	const causes = selectRootCauses(items.filter(item => 'code' in item));
 	const order: readonly DiagnosedCode[] = FINDING_CODES;

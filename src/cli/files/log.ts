@@ -59,6 +59,7 @@ const lineSchema = z.object({
 			read: z.array(z.string()),
 			deploy: z.array(z.string()),
 			review: z.array(z.string()).default([]),
+			expiresAt: z.string().nullish(),
 		})
 		.optional(),
 });
@@ -104,10 +105,11 @@ const describeLogLine = (json: string, nodeName: (uuid: string) => string): stri
 	if (kind === 'read')
 		return `${prefix} ${entry.author!} ${entry.operation!} ${entry.paths!.join(', ')} (read private content)`;
 	if (kind === 'grant') {
-		const {name, ...lists} = entry.grant!;
+		const {name, expiresAt, ...lists} = entry.grant!;
 		const terms = Object.entries(lists).flatMap(([list, paths]) =>
 			paths.length > 0 ? [`${list} ${paths.join(', ')}`] : [],
 		);
+		if (expiresAt != null) terms.push(`expires ${expiresAt}`);
 		return `${prefix} -- ${entry.operation!} grant ${name} by ${entry.author!}${entry.operation === 'create' ? `: ${terms.join('; ')}` : ''}`;
 	}
 	if (transaction !== undefined) {

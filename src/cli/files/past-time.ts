@@ -1,4 +1,4 @@
-/** The grammar of times and durations, for `--at`, `--since` and `--ttl`. */
+/** The grammar of times and durations, for `--at`, `--since`, `--ttl` and `--expires`. */
 import {type PastTime} from '../../deploy/plan/host.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {parseNodeUuid} from '../../membership/ids.ts';
@@ -39,6 +39,10 @@ const parseTimestamp = (text: string): number => {
 	return Date.parse(`${date}T${time}${zone === 'UTC' ? 'Z' : zone}`);
 };
 
+/** Like `parseTimestamp`, and also accepts `@SECONDS` since the epoch. */
+const parseMoment = (text: string): number =>
+	/^@\d{1,11}(\.\d+)?$/.test(text) ? Math.floor(Number(text.slice(1)) * 1000) : parseTimestamp(text);
+
 /**
  * Parses an age, a timestamp, `@SECONDS` since the epoch, or a line of `hfs_config log`, of which the time and the node
  * are enough. Pure.
@@ -52,8 +56,7 @@ export const parseTime = (
 	const ageMs = parseDuration(text.replace(/ ago$/, ''));
 	if (ageMs !== undefined) return {ageMs};
 	const [, loggedAt, nodeName] = LOG_LINE.exec(text) ?? [];
-	const isSeconds = /^@\d{1,11}(\.\d+)?$/.test(text);
-	const timeMs = isSeconds ? Math.floor(Number(text.slice(1)) * 1000) : parseTimestamp(loggedAt ?? text);
+	const timeMs = parseMoment(loggedAt ?? text);
 	if (timeMs >= 0) return nodeName === undefined ? {timeMs} : {timeMs, nodeName};
 	throw new HekafsError('HEKAFS_USAGE', `invalid ${option} '${given}'`, {
 		remedy:
@@ -65,6 +68,22 @@ export const parseTime = (
 export const parseSince = (given: string, nowMs: number): number => {
 	const since = parseTime('--since', given);
 	return 'ageMs' in since ? Math.max(0, nowMs - since.ageMs) : since.timeMs;
+};
+
+/**
+ * Parses `--expires`, a duration from now or a time, into ISO 8601.
+ * @throws HekafsError HEKAFS_USAGE for any other text, or a time that is not in the future.
+ */
+export const parseExpiry = (given: string, nowMs: number): string => {
+	const durationMs = parseDuration(given.trim());
+	const timeMs = durationMs === undefined ? parseMoment(given.trim()) : nowMs + durationMs;
+	// A later year has more than four digits.
+	if (timeMs > nowMs && timeMs < Date.UTC(10_000)) return new Date(timeMs).toISOString();
+	const problem =
+		timeMs <= nowMs ? `--expires '${given}' is not in the future` : `invalid --expires '${given}'`;
+	throw new HekafsError('HEKAFS_USAGE', problem, {
+		remedy: "Give a duration such as 12h or 90d, or a future time in the form 'YYYY-MM-DD HH:MM'.",
+	});
 };
 
 /**

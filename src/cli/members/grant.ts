@@ -1,28 +1,36 @@
 /** `hfs_config grant`: gives machines that are not members access to some directories. */
 import {closeSync, fsyncSync, lstatSync, openSync, rmSync, writeFileSync} from 'node:fs';
 import {hostname} from 'node:os';
-import {GRANT_NAME, type GrantRow, MAX_GRANT_ITEMS} from '../../cluster/api/grants-protocol.ts';
+import {
+	GRANT_NAME,
+	type GrantRow,
+	grantRowSchema,
+	MAX_GRANT_ITEMS,
+} from '../../cluster/api/grants-protocol.ts';
 import {formatCredential, parseGrantToken} from '../../grants/credential.ts';
 import {type Grant} from '../../grants/grant.ts';
 import {fullPath} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {EXIT, HekafsError} from '../../system/errors.ts';
 import {lookUpAccount} from '../../system/util/accounts.ts';
-import {listAncestors, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, listAncestors, toBytePath} from '../../system/util/byte-path.ts';
 import {formatAge} from '../../system/util/format-age.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {
 	type CommandContext,
 	fetchLines,
+	parseResponse,
 	printResult,
 	type RegisterCommand,
 	runOperation,
 } from '../context.ts';
 import {findLoginUser} from '../files/author.ts';
 import {resolvePathArgument} from '../files/history.ts';
+import {parseExpiry} from '../files/past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {createPainter} from '../terminal.ts';
+import {listAccess, type PathAccess, tracePath} from './grant-access.ts';
 import {parseTtl, readToken} from './members.ts';
 
 const collect = (value: string, previous: readonly string[] = []): readonly string[] => {
@@ -52,6 +60,9 @@ const parseOwner = (text: string): Grant['owners'][number] => {
 	});
 };
 
+const resolvePath = async (context: CommandContext, mountpoint: string, given: string): Promise<BytePath> =>
+	toBytePath(Buffer.from(toRootRelativePath(await resolvePathArgument(context, given), mountpoint)));
+
 /**
  * Returns a directory's path relative to the root, and notes if it does not exist.
  * @throws HekafsError HEKAFS_USAGE if it is outside the filesystem, is no directory, or is reached through a link.
@@ -61,8 +72,7 @@ const resolveDirectory = async (
 	mountpoint: string,
 	given: string,
 ): Promise<string> => {
-	const relative = toRootRelativePath(await resolvePathArgument(context, given), mountpoint);
-	const path = toBytePath(Buffer.from(relative));
+	const path = await resolvePath(context, mountpoint, given);
 	for (const each of [...listAncestors(path), path]) {
 		const stats = lstatSync(fullPath(mountpoint, each), {throwIfNoEntry: false});
 		if (stats === undefined) {
@@ -82,6 +92,7 @@ interface CreateOptions {
 	readonly deploy?: readonly string[];
 	readonly review?: readonly string[];
 	readonly owner?: readonly string[];
+	readonly expires?: string;
 	readonly ttl: string;
 }
 
@@ -106,6 +117,7 @@ const registerCreate: RegisterCommand = (group, context) => {
 			'an owner that the holder may set; repeatable, and the first is the default',
 			collect,
 		)
+		.option('--expires <time>', "when the grant ends: a duration (12h, 90d) or a time ('2030-01-31 12:00')")
 		.option('--ttl <duration>', 'time until the token expires: 90s, 15m, 2h, 3d', '1h')
 		.addHelpText(
 			'after',
@@ -113,12 +125,16 @@ const registerCreate: RegisterCommand = (group, context) => {
 		)
 		.action(
 			context.wrapAction(async (name: string, options: CreateOptions) => {
-				const {read = [], deploy = [], review = [], owner = [], ttl} = options;
+				const {read = [], deploy = [], review = [], owner = [], expires, ttl} = options;
 				if (read.length + deploy.length + review.length === 0)
 					throw new HekafsError('HEKAFS_USAGE', 'specify a directory with --read, --deploy or --review');
 				if (owner.length > 0 && deploy.length === 0)
 					throw new HekafsError('HEKAFS_USAGE', '--owner requires --deploy');
-				const terms = {name: requireName(name), owners: owner.map(parseOwner)};
+				const terms = {
+					name: requireName(name),
+					owners: owner.map(parseOwner),
+					grantExpiresAt: expires === undefined ? undefined : parseExpiry(expires, Date.now()),
+				};
 				const ttlMs = parseTtl(ttl);
 				const {mountpoint} = (await fetchStatus(context)).report;
 				const resolve = async (given: string): Promise<string> =>
@@ -209,27 +225,81 @@ const describeContact = ({lastContact}: GrantRow): string => {
 	return `${when}, ${machine} (${address})${connections > 1 ? ` and ${connections - 1} more` : ''}`;
 };
 
+type ListedGrant = GrantRow & {readonly access?: readonly PathAccess[]};
+
+const isUnusedToken = ({state, redeemedAt}: GrantRow): boolean => state === 'expired' && redeemedAt === null;
+
+const describeState = (row: GrantRow): string => {
+	if (row.state !== 'expired') return row.state;
+	return isUnusedToken(row) ? 'token expired' : 'grant expired';
+};
+
+const RIGHTS: Readonly<Record<PathAccess['rights'][number], string>> = {
+	read: 'read with private files',
+	inspect: 'inspect',
+	change: 'change',
+	redirect: 'replace this link',
+};
+
+const describeAccess = ({state, redeemedAt, access = []}: ListedGrant): string => {
+	const text = access
+		.map(({path, rights}) => `${path}: ${rights.map(right => RIGHTS[right]).join(', ')}`)
+		.join('; ');
+	if (state === 'active' || state === 'pending') return text;
+	const hasCopies =
+		state === 'expired' && redeemedAt !== null && access.some(({rights}) => rights.includes('read'));
+	return `${hasCopies ? 'may have copies' : 'none'} (was ${text})`;
+};
+
+type Columns = Readonly<Record<string, (row: ListedGrant) => string>>;
+
+const DIRECTORY_COLUMNS: Columns = {
+	READ: row => row.read.join(','),
+	DEPLOY: row => row.deploy.join(','),
+	REVIEW: row => row.review.join(','),
+	OWNERS: row => row.owners.map(({uid, gid}) => `${uid}:${gid}`).join(','),
+};
+
+/** Selects the grants that have access to a path. Throws as `resolvePathArgument` and `tracePath`. */
+const selectByPath = async (
+	context: CommandContext,
+	rows: readonly GrantRow[],
+	given: string,
+): Promise<readonly ListedGrant[]> => {
+	const {mountpoint} = (await fetchStatus(context)).report;
+	const reach = tracePath(mountpoint, await resolvePath(context, mountpoint, given));
+	return rows.map(row => ({...row, access: listAccess(row, reach)})).filter(({access}) => access.length > 0);
+};
+
 const registerList: RegisterCommand = (group, context) => {
 	group
 		.command('list')
 		.description('List the grants with their directories and last contact')
+		.argument('[path]', 'only the grants that can read or change this path, or a path below it')
 		.option('--all', 'include revoked grants, and those whose token has expired')
-		.addHelpText('after', '\nExample: find grants that are no longer used\n  hfs_config grant list')
+		.addHelpText(
+			'after',
+			'\nExample: find the grants that can read a password\n  hfs_config grant list db/password',
+		)
 		.action(
-			context.wrapAction(async ({all}: {all?: true}) => {
-				const rows = (await fetchLines(context, '/v1/grant-list', {})) as readonly GrantRow[];
-				const grants = rows.filter(({state}) => all === true || state === 'active' || state === 'pending');
+			context.wrapAction(async (path: string | undefined, {all}: {all?: true}) => {
+				const rows: GrantRow[] = [];
+				await runOperation(context, '/v1/grant-list', {}, line =>
+					rows.push(parseResponse(line, grantRowSchema)),
+				);
+				const shown = rows.filter(row => all === true || (row.state !== 'revoked' && !isUnusedToken(row)));
+				const grants = path === undefined ? shown : await selectByPath(context, shown, path);
+				const columns: Columns = {
+					GRANT: row => row.name,
+					STATE: describeState,
+					...(path === undefined ? DIRECTORY_COLUMNS : {ACCESS: describeAccess}),
+					EXPIRES: row => row.expiresAt?.replace(/\.\d+Z$/, 'Z') ?? '',
+					'LAST CONTACT': describeContact,
+				};
 				const paint = createPainter(context.terminal.outColours);
-				const titles = ['GRANT', 'STATE', 'READ', 'DEPLOY', 'REVIEW', 'OWNERS', 'LAST CONTACT'];
 				const table = renderRows([
-					titles.map(text => ({text, paint: (t: string) => paint('bold', t)})),
-					...grants.map(row => [
-						row.name,
-						row.state,
-						...[row.read, row.deploy, row.review].map(paths => paths.join(',') || '-'),
-						row.owners.map(({uid, gid}) => `${uid}:${gid}`).join(',') || '-',
-						describeContact(row),
-					]),
+					Object.keys(columns).map(text => ({text, paint: (t: string) => paint('bold', t)})),
+					...grants.map(row => Object.values(columns).map(describe => describe(row) || '-')),
 				]);
 				printResult(context, {grants}, `${grants.length > 0 ? table.join('\n') : 'No grants.'}\n`);
 				return EXIT.ok;
@@ -241,11 +311,15 @@ const registerRevoke: RegisterCommand = (group, context) => {
 	group
 		.command('revoke')
 		.description('Revoke a grant permanently; its connections end, and its followers erase their files')
-		.argument('<name>', 'the name of the grant')
+		.argument('<name>', 'the name of the grant; expired grants of that name are revoked too')
+		.option('--expired', 'revoke only the expired grants of that name, and keep a newer one')
 		.addHelpText('after', '\nExample: after a CI secret was exposed\n  hfs_config grant revoke ci')
 		.action(
-			context.wrapAction(async (name: string) => {
-				await runOperation(context, '/v1/grant-revoke', {name: requireName(name), author: describeAuthor()});
+			context.wrapAction(async (name: string, {expired}: {expired?: true}) => {
+				await runOperation(context, expired ? '/v1/grant-revoke-expired' : '/v1/grant-revoke', {
+					name: requireName(name),
+					author: describeAuthor(),
+				});
 				return EXIT.ok;
 			}),
 		);

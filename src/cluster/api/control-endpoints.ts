@@ -35,6 +35,7 @@ const keep = node.optional();
 const bytePath = text
 	.refine(value => !/(^|\/)\.\.?(\/|$)|^\/|^\.hekafs(\/|$)/.test(value), 'bad path')
 	.transform(assumeBytePath);
+const revocation = z.object({name: nonEmpty, author: text});
 /** Enough for half a million paths. */
 const TREE_BODY_BYTES = 128 << 20;
 
@@ -227,14 +228,16 @@ export const CONTROL_ENDPOINTS = {
 	/** `abandon` gives up another filesystem that this node uses, even if it has data. */
 	'/v1/join': {handler: 'trust.join', request: z.object({token: nonEmpty, abandon: flag})},
 	'/v1/remove': {handler: 'trust.remove', request: z.object({node, keepsFiles: flag})},
-	/** Sends one line, as `/v1/token` does. `grant` is nested so that 0.6.0, which would grant more, rejects the request. */
+	/** Sends one line, as `/v1/token` does, and with `grantExpiresAt`. `grant` is nested so that 0.6.0 rejects it. */
 	'/v1/grant-create': {
 		handler: 'grants.create',
 		request: z.object({grant: grantSpecSchema, author: text, ttlMs: z.int().min(1).max(MAX_TOKEN_TTL_MS)}),
 	},
 	/** Sends one line for each `GrantRow`. */
 	'/v1/grant-list': {handler: 'grants.list'},
-	'/v1/grant-revoke': {handler: 'grants.revoke', request: z.object({name: nonEmpty, author: text})},
+	'/v1/grant-revoke': {handler: 'grants.revoke', request: revocation},
+	/** Not an option of `/v1/grant-revoke`, because 0.6.0 would ignore that, and revoke the current grant. */
+	'/v1/grant-revoke-expired': {handler: 'grants.revokeExpired', request: revocation},
 	/** Adds an entry to the audit log: a command is about to give private content to a holder. */
 	'/v1/record-read': {
 		handler: 'grants.recordRead',

@@ -22,31 +22,37 @@ export const grantSpecSchema = z.object({
 		.array(z.object({uid: id, gid: id}))
 		.max(MAX_GRANT_ITEMS)
 		.readonly(),
+	/** When the grant ends, unlike its token. */
+	grantExpiresAt: timeSchema.optional(),
 });
 
+const contactSchema = z.object({
+	at: timeSchema,
+	machine: displayTextSchema(253),
+	address: displayTextSchema(64),
+	/** Those that are open now. */
+	connections: z.int().min(0),
+});
+export type GrantContact = Parsed<typeof contactSchema>;
 /** By the grant's ID. */
-export const contactsSchema = z.record(
-	z.string(),
-	z.object({
-		at: timeSchema,
-		machine: displayTextSchema(253),
-		address: displayTextSchema(64),
-		/** Those that are open now. */
-		connections: z.int().min(0),
-	}),
-);
-export type GrantContact = Parsed<typeof contactsSchema>[string];
+export const contactsSchema = z.record(z.string(), contactSchema);
+
+const displayedPaths = z.array(z.string());
 
 /** One grant in `hfs_config grant list`. The paths are escaped for display. */
-export interface GrantRow {
-	readonly id: string;
-	readonly name: string;
-	readonly state: 'pending' | 'active' | 'expired' | 'revoked';
-	readonly read: readonly string[];
-	readonly deploy: readonly string[];
-	readonly review: readonly string[];
-	readonly owners: Parsed<typeof grantSpecSchema>['owners'];
-	readonly createdAt: string;
+export const grantRowSchema = z.object({
+	id: z.string(),
+	name: z.string(),
+	/** `expired` without `redeemedAt`: the token has expired unused. */
+	state: z.enum(['pending', 'active', 'expired', 'revoked']),
+	read: displayedPaths,
+	deploy: displayedPaths,
+	review: displayedPaths,
+	owners: grantSpecSchema.shape.owners,
+	createdAt: timeSchema,
+	redeemedAt: timeSchema.nullable(),
+	expiresAt: timeSchema.nullable(),
 	/** As far as the members that have responded know. */
-	readonly lastContact: GrantContact | null;
-}
+	lastContact: contactSchema.nullable(),
+});
+export type GrantRow = Parsed<typeof grantRowSchema>;

@@ -147,6 +147,9 @@ const sample = (value: number): readonly Sample[] => [{value, labels: {}}];
 const optionalSample = (value: number | null | undefined): readonly Sample[] =>
 	value == null ? [] : sample(value);
 
+const countExpiries = ({report}: MetricsSnapshot, hasExpired: boolean): readonly Sample[] =>
+	sample(report.grantExpiries?.filter(each => each.hasExpired === hasExpired).length ?? 0);
+
 const gauge = (name: string, help: string, samples: MetricDefinition['samples']): MetricDefinition => ({
 	name,
 	type: 'gauge',
@@ -292,6 +295,8 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 					: Math.max(0, Math.round((Date.parse(time) - Date.parse(backupAsOf)) / 1000)),
 			),
 	),
+	gauge('hekafs_grants_expiring', 'Grants that expire soon', m => countExpiries(m, false)),
+	gauge('hekafs_grants_expired', 'Grants that have expired and are not revoked', m => countExpiries(m, true)),
 	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => sample(m.journal.waiting)),
 	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>
 		sample(m.journal.dropped),

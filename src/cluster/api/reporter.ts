@@ -38,6 +38,7 @@ interface ReportSource {
 		| 'writers'
 		| 'backupAsOf'
 		| 'formerMembers'
+		| 'grantExpiries'
 	>;
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;

@@ -68,7 +68,7 @@ export interface FollowerHubOptions {
 	readonly source: FeedSource;
 	readonly tasks: TaskRunner;
 	readonly hasQuorum: () => boolean;
-	/** Returns the grants that are not revoked. */
+	/** Returns the grants that are neither revoked nor expired. */
 	readonly listGrants: () => readonly Grant[];
 	/** Called before a follower gets a state that has private files. Never rejects. */
 	readonly recordRead?: (context: GrantContext) => Promise<void>;

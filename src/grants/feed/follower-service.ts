@@ -27,6 +27,8 @@ const TURN_BATCH_MS = 10;
 const TURN_BATCH_MAX = 500;
 
 export interface FollowerServiceOptions extends FollowerHubOptions {
+	/** Returns the expired grants that are not revoked, whose followers keep their files. */
+	readonly listExpiredGrants: FollowerHubOptions['listGrants'];
 	/** Lists the other members that may be up. */
 	readonly listPeers: () => readonly NodeUuid[];
 	/** Returns the time since the last response of each member that is down. */
@@ -50,10 +52,9 @@ export class FollowerService {
 	#batch: {readonly records: TurnRecord[]; readonly sent: Promise<void>} | undefined;
 
 	constructor(options: FollowerServiceOptions) {
-		const {tasks, listGrants} = (this.#options = options);
-		const isValid = (id: string): boolean => listGrants().some(grant => grant.id === id);
+		const {tasks} = (this.#options = options);
 		this.hub = new FollowerHub(options);
-		this.#turns = new TurnTable(tasks.clock.now, isValid);
+		this.#turns = new TurnTable(tasks.clock.now, this.isValidGrant);
 		this.#notices = tasks.run('tell the members with followers of changes', {atLeastEveryMs: Infinity}, () =>
 			this.#notifyPeers(),
 		);
@@ -145,6 +146,9 @@ export class FollowerService {
 		return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map(each => [each.id, each])).values()];
 	};
 
+	/** See `KnownFollowers.isValidGrant`. */
+	readonly isValidGrant = (id: string): boolean => this.#options.listGrants().some(grant => grant.id === id);
+
 	/** See `KnownFollowers.mayBeFailingOver`. */
 	readonly mayBeFailingOver = (path: BytePath): boolean => {
 		const {listSilencesMs, listGrants, tasks} = this.#options;
@@ -157,7 +161,7 @@ export class FollowerService {
 
 	/** Waits until the followers have only the present files at a path. Returns those that may have others. */
 	async listUnpurged(path: BytePath): Promise<readonly string[]> {
-		const {listGrants, tasks} = this.#options;
+		const {listGrants, listExpiredGrants, tasks} = this.#options;
 		const question = {id: randomUUID(), kind: 'files', path} as const;
 		let followers: readonly ListedFollower[] = [];
 		const haveAnswered = async (): Promise<boolean> => {
@@ -181,6 +185,9 @@ export class FollowerService {
 		return [
 			...followers.flatMap(({name, answer}) => (answer === undefined ? [`the follower ${name}`] : [])),
 			...unseen.map(({name}) => `the holders of the grant ${name}, which has no connected follower`),
+			...listExpiredGrants()
+				.filter(({read}) => intersectPaths([path], read).length > 0)
+				.map(({name}) => `the holders of the expired grant ${name}`),
 		];
 	}
 

@@ -78,7 +78,7 @@ export class TurnTable {
 	readonly #counts = new Map<string | undefined, number>();
 	#prunedMs = -Infinity;
 
-	/** @param isValid Whether a grant is not revoked. */
+	/** @param isValid Whether a grant is neither revoked nor expired. */
 	constructor(now: () => number, isValid: (grant: string) => boolean) {
 		this.#now = now;
 		this.#isValid = isValid;

@@ -50,6 +50,7 @@ export interface GrantLine {
 		readonly read: readonly string[];
 		readonly deploy: readonly string[];
 		readonly review: readonly string[];
+		readonly expiresAt: string | null;
 	};
 }
 

@@ -96,6 +96,57 @@ test('a revocation ends the open requests of its grant, and of no other', async 
 	t.like(operations, [{operation: 'create'}, {operation: 'redeem'}, {operation: 'revoke'}]);
 });
 
+test('an expiry ends the open requests of its grant without a revocation, which can follow', async t => {
+	const member = await startGateway(t);
+	const kept = await connect(t, await member.createGrant({name: 'db', read: ['b']}));
+	const grantExpiresAt = new Date(Date.now() + 4000).toISOString();
+	const web = await member.createGrant({name: 'web', read: ['a'], grantExpiresAt});
+	const unused = await member.createToken({name: 'unused', read: ['a'], grantExpiresAt});
+	const open = (await connect(t, web)).stream(SESSION, {});
+	await open.next();
+	const expired = {code: 'HEKAFS_UNAUTHENTICATED', message: `the grant web expired at ${grantExpiresAt}`};
+	await t.throwsAsync(open.next(), expired);
+	t.true(Date.now() - Date.parse(grantExpiresAt) < CURRENT_FOR_MS / 3, 'before the periodic check');
+	await t.throwsAsync(connect(t, web), expired);
+	await t.throwsAsync(redeemToken(unused, [], NEVER), {message: `the token expired at ${grantExpiresAt}`});
+	t.false((await kept.stream(SESSION, {}).next()).done);
+	t.deepEqual(
+		[member.registry.grants, member.registry.expiredGrants].map(all => all.map(({name}) => name)),
+		[['db'], ['web']],
+	);
+	t.like(await member.list(), [
+		{expiresAt: null},
+		{state: 'expired', expiresAt: grantExpiresAt},
+		{state: 'expired', redeemedAt: null},
+	]);
+	await t.throwsAsync(member.createToken({read: ['a'], grantExpiresAt}), {message: /not in the future/});
+
+	const renewed = await member.createGrant({name: 'web', read: ['a']});
+	await t.throwsAsync(member.service.revokeExpired({name: 'db', author: 'root'}), {
+		message: 'there is no expired grant db',
+	});
+	await member.service.revokeExpired({name: 'web', author: 'root'});
+	await t.throwsAsync(connect(t, web), {code: 'HEKAFS_KEY_REVOKED'});
+	await connect(t, renewed);
+	await member.createToken({name: 'unused', read: ['a']});
+	await member.revoke('unused');
+	t.deepEqual(
+		(await member.list()).map(({state}) => state),
+		['active', 'revoked', 'revoked', 'active', 'revoked'],
+	);
+});
+
+test('a grant that may only deploy or review has no part in following', async t => {
+	const member = await startGateway(t);
+	const {pem} = await member.createGrant({name: 'ci', deploy: ['a'], review: ['b']});
+	const connection = await connectRaw(t, member.node.port, pem);
+	for (const path of ['/v1/grant/follow', '/v1/grant/report', '/v1/grant/turn'])
+		await t.throwsAsync(connection.call(path, {}), {
+			code: 'HEKAFS_REFUSED',
+			message: 'the grant ci may not follow a directory',
+		});
+});
+
 test('a member that cannot read the grants stops serving them, as an outage', async t => {
 	let aheadMs = 0;
 	const clock: Clock = {

@@ -105,6 +105,11 @@ test('redacts plugin patterns and messages in the public report', t => {
 	t.regex(shown, /"bad".*2026-12-22/);
 });
 
+test('the public report names no grant', t => {
+	const grantExpiries = [{name: 'web', expiresAt: '2030-01-01T00:00:00.000Z', hasExpired: true}];
+	t.deepEqual(toPublicReport({...report, grantExpiries}), report);
+});
+
 test('the public port shows no directory of a brick', t => {
 	const own = reasonFor.brickFull('/srv/secret disk/bricks/1');
 	const reasons = [

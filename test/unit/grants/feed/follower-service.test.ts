@@ -14,7 +14,11 @@ const FAILED = {...FOLLOWER, answer: {isComplete: true, results: [{hook: 'h', pr
  * Returns the follower's results. Its member never responds, and is not yet known to be down.
  * @param before What another member lists until the follower has reached it.
  */
-const deploy = async (before: readonly object[], returnsAtMs: number): Promise<string[]> => {
+const deploy = async (
+	before: readonly object[],
+	returnsAtMs: number,
+	expiresAtMs = Infinity,
+): Promise<string[]> => {
 	const clock = new FakeClock();
 	const [tasks, startMs] = [new TaskRunner(clock, () => undefined), clock.now()];
 	const sendOnce = async (peer: string) =>
@@ -23,7 +27,7 @@ const deploy = async (before: readonly object[], returnsAtMs: number): Promise<s
 			: {followers: clock.now() - startMs >= returnsAtMs ? [FAILED] : before};
 	const followers = new FollowerService({
 		tasks,
-		listGrants: () => [{id: 'g', read: toPaths('web')}],
+		listGrants: () => (clock.now() - startMs < expiresAtMs ? [{id: 'g', read: toPaths('web')}] : []),
 		listPeers: () => ['failed', 'other'],
 		listSilencesMs: () => [],
 		client: {sendOnce},
@@ -59,4 +63,21 @@ test('a deployment waits for the followers of a member that has stopped respondi
 	t.deepEqual(await deploy([], 12_000), ['failed']);
 	t.deepEqual(await deploy(remembered, 12_000), ['failed']);
 	t.deepEqual(await deploy(remembered, Infinity), ['down']);
+});
+
+test('a deployment does not fail on a follower whose grant expires during its hook', async t => {
+	const running = [{...FOLLOWER, hooks: [{name: 'h', state: 'running'}]}];
+	t.deepEqual(await deploy(running, Infinity, 2000), ['down']);
+});
+
+test('a purge names the holders of an expired grant', async t => {
+	const tasks = new TaskRunner(new FakeClock(), () => undefined);
+	const followers = new FollowerService({
+		tasks,
+		listGrants: () => [],
+		listExpiredGrants: () => ['web', 'db'].map(name => ({name, read: toPaths(name)})),
+		listSilencesMs: () => [],
+	} as never);
+	t.deepEqual(await followers.listUnpurged(toPaths('web/key')[0]!), ['the holders of the expired grant web']);
+	await tasks.stop();
 });
