@@ -146,7 +146,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 	});
 	const followers: KnownFollowers = {
 		list: async question => dependencies.getFollowers().list(question),
-		isValidGrant: id => dependencies.getFollowers().isValidGrant(id),
+		hasExpired: id => dependencies.getFollowers().hasExpired(id),
 		mayBeFailingOver: path => dependencies.getFollowers().mayBeFailingOver(path),
 	};
 	const handlers: Omit<RouteHandlers, 'grants' | 'followers'> = {

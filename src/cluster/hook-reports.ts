@@ -33,14 +33,14 @@ export interface HookReport {
 export interface KnownFollowers {
 	/** Lists the followers of all members that respond; with a question, those that it concerns. */
 	readonly list: (question?: FollowerQuestion) => Promise<readonly ListedFollower[]>;
-	/** False once the grant with this ID is revoked or has expired. */
-	readonly isValidGrant: (id: string) => boolean;
+	/** Whether the grant with this ID has expired. False for one that this member has not read yet. */
+	readonly hasExpired: (id: string) => boolean;
 	/** Whether followers of a path may be missing from the list, because their member has just failed. `list` can reveal that. */
 	readonly mayBeFailingOver: (path: BytePath) => boolean;
 }
 
 export const NO_FOLLOWERS: KnownFollowers = {
-	isValidGrant: () => false,
+	hasExpired: () => false,
 	list: async () => Promise.resolve([]),
 	mayBeFailingOver: () => false,
 };
@@ -60,7 +60,7 @@ interface Participant {
  * @param onProgress Called when a follower has received more of the files. Repeating a transfer does not count.
  */
 const findFollowers = async (
-	{list, isValidGrant, mayBeFailingOver}: KnownFollowers,
+	{list, hasExpired, mayBeFailingOver}: KnownFollowers,
 	question: FollowerQuestion,
 	clock: Clock,
 	onProgress: () => void,
@@ -96,7 +96,7 @@ const findFollowers = async (
 			},
 			getAbsence() {
 				// The gateway has disconnected it, so its silence is no failure of a hook.
-				if (!isValidGrant(first.grant)) return {isDown: true, vanished: []};
+				if (hasExpired(first.grant)) return {isDown: true, vanished: []};
 				// A follower needs a moment to reach another member.
 				const running = last.goneMs === null ? last.hooks.filter(({state}) => state === 'running') : [];
 				const isGone = clock.now() - seenMs >= (running.length > 0 ? times.turnLostMs : times.failureGraceMs);

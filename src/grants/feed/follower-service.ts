@@ -52,9 +52,10 @@ export class FollowerService {
 	#batch: {readonly records: TurnRecord[]; readonly sent: Promise<void>} | undefined;
 
 	constructor(options: FollowerServiceOptions) {
-		const {tasks} = (this.#options = options);
+		const {tasks, listGrants} = (this.#options = options);
+		const isValid = (id: string): boolean => listGrants().some(grant => grant.id === id);
 		this.hub = new FollowerHub(options);
-		this.#turns = new TurnTable(tasks.clock.now, this.isValidGrant);
+		this.#turns = new TurnTable(tasks.clock.now, isValid);
 		this.#notices = tasks.run('tell the members with followers of changes', {atLeastEveryMs: Infinity}, () =>
 			this.#notifyPeers(),
 		);
@@ -146,8 +147,9 @@ export class FollowerService {
 		return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map(each => [each.id, each])).values()];
 	};
 
-	/** See `KnownFollowers.isValidGrant`. */
-	readonly isValidGrant = (id: string): boolean => this.#options.listGrants().some(grant => grant.id === id);
+	/** See `KnownFollowers.hasExpired`. */
+	readonly hasExpired = (id: string): boolean =>
+		this.#options.listExpiredGrants().some(grant => grant.id === id);
 
 	/** See `KnownFollowers.mayBeFailingOver`. */
 	readonly mayBeFailingOver = (path: BytePath): boolean => {

@@ -127,7 +127,7 @@ test('waits for a follower whose member has just failed, but not once it has had
 			clock,
 			{
 				list: async () => Promise.resolve(getMs() >= returnsAtMs ? [follower as never] : []),
-				isValidGrant: () => true,
+				hasExpired: () => false,
 				mayBeFailingOver: () => getMs() < 5000,
 			},
 		).awaitHooks(

@@ -108,7 +108,7 @@ const deploy = async (
 			getTurn: () => null,
 			listVanished: () => [],
 		};
-		const followers = {list: hub.list.bind(hub), isValidGrant: () => true, mayBeFailingOver: () => false};
+		const followers = {list: hub.list.bind(hub), hasExpired: () => false, mayBeFailingOver: () => false};
 		const line = (text: string): void => {
 			const {node, result} = JSON.parse(text) as HookReport;
 			if (node !== SELF) results.push(result);
