@@ -89,6 +89,23 @@ const authenticate = async (
 	if (!isMember) throw new Error('its key is not that of a known member');
 };
 
+/** A member of 0.6.0 also gives these answers for a grant of a kind that it cannot read. */
+const UNKNOWN_GRANT = /has no grant for this key|not issued by this cluster/;
+
+/** Returns the most useful error of a search. @param problems Of the candidates that have given no answer. */
+const explainFailure = (rejections: readonly HekafsError[], problems: readonly string[]): HekafsError => {
+	const rejection = rejections.find(({message}) => !UNKNOWN_GRANT.test(message)) ?? rejections[0];
+	if (rejection === undefined)
+		return new HekafsError('HEKAFS_PEER_UNREACHABLE', `cannot reach the cluster (${problems.join('; ')})`, {
+			remedy: 'If the members have other addresses from here, set HEKAFS_SERVERS to HOST[:PORT],...',
+		});
+	if (problems.length === 0 || !UNKNOWN_GRANT.test(rejection.message)) return rejection;
+	return new HekafsError(rejection.code, `${rejection.message} (not reached: ${problems.join('; ')})`, {
+		remedy:
+			'If the members that were reached run an older release, upgrade them. Otherwise ask for a new grant.',
+	});
+};
+
 export interface GatewaySearch {
 	readonly candidates: readonly GatewayAddress[];
 	readonly members: readonly MemberContact[];
@@ -107,7 +124,7 @@ export const findGateway = async <T>(
 	begin: (connection: GatewayConnection, address: GatewayAddress) => Promise<T>,
 ): Promise<T> => {
 	const problems: string[] = [];
-	let rejection: HekafsError | undefined;
+	const rejections: HekafsError[] = [];
 	const queue = candidates.map(address => ({address, mayPostpone: true}));
 	for (const {address, mayPostpone} of queue) {
 		const attempt = new AbortController();
@@ -128,18 +145,13 @@ export const findGateway = async <T>(
 			signal.throwIfAborted();
 			if (getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
 			if (getErrorCode(error) === 'HEKAFS_USAGE' && connection === undefined) throw error;
-			if (error instanceof HekafsError && error.code === 'HEKAFS_UNAUTHENTICATED') rejection = error;
-			if (attempt.signal.reason === slowLookup) queue.push({address, mayPostpone: false});
+			if (error instanceof HekafsError && error.code === 'HEKAFS_UNAUTHENTICATED') rejections.push(error);
+			else if (attempt.signal.reason === slowLookup) queue.push({address, mayPostpone: false});
 			else problems.push(`${formatHostPort(address.host, address.port)}: ${describeCauses(error).trim()}`);
 		} finally {
 			cancel?.();
 			unlink();
 		}
 	}
-	throw (
-		rejection ??
-		new HekafsError('HEKAFS_PEER_UNREACHABLE', `cannot reach the cluster (${problems.join('; ')})`, {
-			remedy: 'If the members have other addresses from here, set HEKAFS_SERVERS to HOST[:PORT],...',
-		})
-	);
+	throw explainFailure(rejections, problems);
 };
