@@ -52,10 +52,10 @@ const scanTree = (): ReadonlyMap<string, string> => {
 	return all;
 };
 
-/** What the holder may know. The ancestor of a granted directory always looks the same. */
+/** What the holder may know. Of the ancestor of a granted directory, that is only the mode. */
 const selectVisible = (all: ReadonlyMap<string, string>): Map<string, string> =>
 	new Map([
-		['t', describe('directory', 0o755)],
+		['t', all.get('t')?.startsWith('directory') === true ? all.get('t')! : describe('directory', 0o700)],
 		...[...all].filter(
 			([path, state]) => isGranted(path) && (!GRANTED.includes(path) || state.startsWith('directory')),
 		),

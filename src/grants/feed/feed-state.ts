@@ -14,6 +14,7 @@ import {
 	isWithin,
 	joinPath,
 	listAncestors,
+	splitNames,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {type FeedHeader} from '../follow-protocol.ts';
@@ -27,6 +28,16 @@ const ATTEMPTS_MAX = 32;
 /** A name in a listing; undefined if it is missing. */
 type Listed = ListedFile | Errno | undefined;
 
+/** The permission bits and the owner. */
+interface DirectoryAccess {
+	readonly mode: number;
+	readonly uid: number;
+	readonly gid: number;
+}
+
+/** For an ancestor that is no directory. It protects the files that were read just before it was moved away. */
+const CLOSED: DirectoryAccess = {mode: 0o700, uid: 0, gid: 0};
+
 /** A path as a follower receives it. */
 export interface FeedEntry {
 	/** The frames of the batch entry. */
@@ -35,6 +46,8 @@ export interface FeedEntry {
 	readonly digest: string;
 	/** The digest, and the mtime of a file. */
 	readonly version: string;
+	/** Set for a directory. */
+	readonly access: DirectoryAccess | undefined;
 	readonly isDirectory: boolean;
 	readonly mode: number;
 	/** These two stay on the member. `stamp` is from `makeChangeStamp`. */
@@ -49,7 +62,7 @@ export type FeedManifest = ReadonlyMap<BytePath, string>;
 
 const encodeEntry = (
 	entry: Exclude<BatchEntry, {type: 'removal'}>,
-): Pick<FeedEntry, 'encoded' | 'digest' | 'version' | 'isDirectory' | 'mode'> => {
+): Pick<FeedEntry, 'encoded' | 'digest' | 'version' | 'isDirectory' | 'access' | 'mode'> => {
 	const hash = createHash('sha256').update(
 		JSON.stringify([entry.path, entry.type, entry.mode, entry.uid, entry.gid]),
 	);
@@ -57,17 +70,37 @@ const encodeEntry = (
 	if (entry.type === 'symlink') hash.update(entry.target);
 	const digest = hash.digest('base64');
 	const version = entry.type === 'file' ? `${digest}${entry.mtimeSec}.${entry.mtimeNsec} ` : digest;
-	return {
-		encoded: encodeItem(entry),
-		digest,
-		version,
-		isDirectory: entry.type === 'directory',
-		mode: entry.mode,
-	};
+	const isDirectory = entry.type === 'directory';
+	const access = isDirectory ? {mode: entry.mode, uid: entry.uid, gid: entry.gid} : undefined;
+	return {encoded: encodeItem(entry), digest, version, isDirectory, access, mode: entry.mode};
 };
 
 /** The time of a directory would tell of files that were moved through it. */
 const NO_TIME = {mtimeSec: 0, mtimeNsec: 0};
+
+const encodeDirectory = (path: BytePath, access: DirectoryAccess): ReturnType<typeof encodeEntry> =>
+	encodeEntry({type: 'directory', path, ...access, ...NO_TIME});
+
+const readAccess = ({statx}: ListedFile): DirectoryAccess => {
+	const {mode, uid, gid} = decodeStatx(statx);
+	return {mode: mode & 0o7777, uid, gid};
+};
+
+/**
+ * Returns the attributes of a top-level directory that admit only users whom the root admits too. A follower's own
+ * directory cannot take the root's attributes, since it may be a volume of another user.
+ */
+export const restrictByRoot = (top: DirectoryAccess, root: DirectoryAccess): DirectoryAccess => {
+	if ((root.mode & 0o011) === 0o011) return top;
+	const common = (top.mode >> 3) & top.mode & 0o7;
+	const bits = top.gid === root.gid ? top.mode : common * 0o011;
+	const searchers = (root.mode & 0o011) * 0o7;
+	return {
+		mode: (top.mode & ~0o077) | (bits & searchers),
+		uid: top.uid === root.uid ? top.uid : 0,
+		gid: root.gid,
+	};
+};
 
 /** Makes an absolute link into the mount point relative, because a follower's directory can be anywhere. */
 const relocateTarget = (link: BytePath, target: BytePath, mountpoint: BytePath): BytePath => {
@@ -80,10 +113,19 @@ const relocateTarget = (link: BytePath, target: BytePath, mountpoint: BytePath):
 const lookUp = async (tree: TreeAccess, path: BytePath): Promise<Listed> =>
 	(await tree.list(getParentPath(path), getBaseName(path)))?.entries.get(getBaseName(path));
 
-/** Keeps the entries of some directories current. Their ancestors get fixed attributes, and no other entries. */
+/** The stamp omits the times, which tell of other entries. */
+const describeAncestor = (path: BytePath, file?: ListedFile): FeedEntry => {
+	const isDirectory = file !== undefined && getFileType(file.statx) === S_IFDIR;
+	const ino = isDirectory ? decodeStatx(file.statx).ino : '';
+	return {...encodeDirectory(path, isDirectory ? readAccess(file) : CLOSED), ino, stamp: ino, crc: undefined};
+};
+
+/** Keeps the entries of some directories current. Their ancestors get their mode and owner, and no other entries. */
 export class FeedReader {
 	readonly entries = new Map<BytePath, FeedEntry>();
 	readonly #directories: readonly BytePath[];
+	readonly #ancestors: ReadonlySet<BytePath>;
+	#root = CLOSED;
 	readonly #mountpoint: BytePath;
 	readonly #findShared: (path: BytePath) => Iterable<FeedEntry | undefined>;
 
@@ -99,21 +141,20 @@ export class FeedReader {
 		this.#directories = directories;
 		this.#mountpoint = toBytePath(Buffer.from(mountpoint));
 		this.#findShared = findShared;
-		for (const path of directories.flatMap(listAncestors)) {
-			const encoded = encodeEntry({type: 'directory', path, mode: 0o755, uid: 0, gid: 0, ...NO_TIME});
-			this.entries.set(path, {...encoded, ino: '', stamp: '', crc: undefined});
-		}
+		this.#ancestors = new Set(directories.flatMap(listAncestors));
+		for (const path of this.#ancestors) this.entries.set(path, describeAncestor(path));
 	}
 
 	/**
 	 * Reads paths again. `tree` follows no symbolic link, so nothing outside the directories is read.
-	 * @param paths Within the directories, each with whether everything below it may have changed too.
+	 * @param paths Within the directories, each with whether everything below it may have changed too. The ancestors are
+	 *   always read, and last, so that a file never arrives before the protection that it was given.
 	 * @returns Whether any of them is another version than before.
 	 * @throws As `TreeAccess`. The entries may then be updated in part.
 	 */
 	async update(tree: TreeAccess, paths: ReadonlyMap<BytePath, boolean>): Promise<boolean> {
 		const {entries} = this;
-		const before = new Map(entries);
+		const [before, rootBefore] = [new Map(entries), JSON.stringify(this.#root)];
 		/** The directories that were listed, and the paths that are known to be current. */
 		const [listed, visited] = [new Set<BytePath>(), new Set<BytePath>()];
 		const visit = async (path: BytePath, file: Listed, isDeep: boolean): Promise<void> => {
@@ -133,6 +174,7 @@ export class FeedReader {
 				if (visited.has(path) || listed.has(getParentPath(path))) continue;
 				await visit(path, await lookUp(tree, path), paths.get(path) ?? true);
 			}
+			await this.#readAncestors(tree);
 		} finally {
 			// A directory precedes its entries in the map.
 			for (const path of entries.keys()) {
@@ -144,7 +186,29 @@ export class FeedReader {
 		const isSame = (path: BytePath): boolean =>
 			before.get(path)?.stamp === entries.get(path)?.stamp &&
 			before.get(path)?.digest === entries.get(path)?.digest;
-		return before.size !== entries.size || ![...visited].every(isSame);
+		const isSameRoot = JSON.stringify(this.#root) === rootBefore;
+		return before.size !== entries.size || !isSameRoot || ![...visited, ...this.#ancestors].every(isSame);
+	}
+
+	/** Returns the entries as followers get them. */
+	listPublished(): ReadonlyMap<BytePath, FeedEntry> {
+		const published = new Map(this.entries);
+		for (const [path, entry] of this.entries)
+			if (!path.includes('/'))
+				published.set(path, {...entry, ...encodeDirectory(path, restrictByRoot(entry.access!, this.#root))});
+		return published;
+	}
+
+	async #readAncestors(tree: TreeAccess): Promise<void> {
+		for (const path of this.#ancestors)
+			this.entries.set(
+				path,
+				(await this.#readSurely(tree, path, await lookUp(tree, path))) ?? describeAncestor(path),
+			);
+		// Selecting one name spares the listing.
+		const root = await tree.list('', splitNames(this.#directories[0]!)[0]);
+		if (root === null) throw systemError('ENOENT', 'the root');
+		this.#root = readAccess(root);
 	}
 
 	/**
@@ -165,6 +229,7 @@ export class FeedReader {
 
 	/** Returns ENOENT if the file vanishes before its end is read; undefined for a type that followers do not get. */
 	async #read(tree: TreeAccess, path: BytePath, file: ListedFile): Promise<FeedEntry | Errno | undefined> {
+		if (this.#ancestors.has(path)) return describeAncestor(path, file);
 		if (this.#directories.includes(path) && getFileType(file.statx) !== S_IFDIR) return undefined;
 		const listedStamp = makeChangeStamp(file.statx, decodeStatx(file.statx));
 		if (file.crc !== undefined)
@@ -180,7 +245,7 @@ export class FeedReader {
 		const [stamp, type] = [makeChangeStamp(statx, state), getFileType(statx)];
 		if (type === S_IFREG && content.length < state.size) return Errno.ENOENT;
 		const local = {ino, stamp, crc: stamp === listedStamp ? file.crc : undefined};
-		if (type === S_IFDIR) return {...local, ...encodeEntry({...attributes, ...NO_TIME, type: 'directory'})};
+		if (type === S_IFDIR) return {...local, ...encodeDirectory(path, readAccess({statx}))};
 		if (type === S_IFREG)
 			return {...local, ...encodeEntry({...attributes, type: 'file', size: content.length, content})};
 		if (type !== S_IFLNK) return undefined;

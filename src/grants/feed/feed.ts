@@ -54,6 +54,8 @@ export class Feed {
 	#state: FeedState | undefined;
 	/** The paths to read, as for `FeedReader.update`. */
 	#marks = new Map<BytePath, boolean>();
+	/** Whether the root or another ancestor may have changed. Every reading includes them. */
+	#hasAncestorMark = false;
 	#hasTransactionMarks = false;
 	/** Whether the reader has changes that are in no state. */
 	#isAhead = true;
@@ -128,8 +130,10 @@ export class Feed {
 			? [path]
 			: this.directories.filter(directory => isDeep && isWithin(directory, path));
 		for (const each of paths) this.#marks.set(each, isDeep || this.#marks.get(each) === true);
-		if (paths.length > 0) this.#task.wake();
-		return paths.length > 0;
+		const isAncestor = !isInside && this.directories.some(directory => isWithin(directory, path));
+		this.#hasAncestorMark ||= isAncestor;
+		if (isInside || isAncestor) this.#task.wake();
+		return isInside || isAncestor;
 	}
 
 	/** Schedules the reading of what a record may have changed. */
@@ -164,9 +168,13 @@ export class Feed {
 		return this.#paths.get(ino) ?? [];
 	}
 
+	get #hasMarks(): boolean {
+		return this.#marks.size > 0 || this.#hasAncestorMark;
+	}
+
 	async #run(): Promise<void> {
 		const waiters = this.#waiters.splice(0);
-		if (waiters.length === 0 && this.#marks.size === 0 && !this.#isAhead && !this.isFailing) return;
+		if (waiters.length === 0 && !this.#hasMarks && !this.#isAhead && !this.isFailing) return;
 		try {
 			await this.#readUntilStable(waiters.length > 0);
 			if (this.#isAhead) this.#publish();
@@ -190,7 +198,11 @@ export class Feed {
 				round === 0 ? first : 'closed files',
 				reads,
 			);
-			if (isSync && round === 0) for (const path of unreported) this.mark(path, true);
+			if (isSync && round === 0) {
+				for (const path of unreported) this.mark(path, true);
+				// `settle` collects only the changes within the directories.
+				this.#hasAncestorMark = true;
+			}
 			const hasChanged = await this.#read(tree);
 			const isStable = !hasChanged || round + 1 >= ROUNDS_MAX;
 			if (!this.#isAhead) return;
@@ -200,9 +212,10 @@ export class Feed {
 
 	/** Reads the marked paths. @returns Whether any has changed. */
 	async #read(tree: TreeAccess): Promise<boolean> {
-		const marks = this.#marks;
-		[this.#marks, this.#hasTransactionMarks] = [new Map<BytePath, boolean>(), false];
-		if (marks.size === 0) return false;
+		const [marks, hasMarks] = [this.#marks, this.#hasMarks];
+		this.#marks = new Map();
+		[this.#hasAncestorMark, this.#hasTransactionMarks] = [false, false];
+		if (!hasMarks) return false;
 		let hasChanged = true;
 		try {
 			hasChanged = await this.#reader.update(tree, marks);
@@ -219,7 +232,7 @@ export class Feed {
 
 	#publish(): void {
 		this.#isAhead = false;
-		const state = new FeedState(this.#reader.entries);
+		const state = new FeedState(this.#reader.listPublished());
 		if (state.version === this.#state?.version) return;
 		this.#state = state;
 		this.#manifests.delete(state.version);

@@ -7,6 +7,7 @@ import test, {type ExecutionContext} from 'ava';
 import * as fc from 'fast-check';
 import {NO_FOLLOWERS} from '../../../../src/cluster/hook-reports.ts';
 import {createMemberQueries} from '../../../../src/cluster/member-queries.ts';
+import {restrictByRoot} from '../../../../src/grants/feed/feed-state.ts';
 import {FollowerHub, FOLLOWERS_PER_GRANT_MAX} from '../../../../src/grants/feed/follower-hub.ts';
 import {type FeedHeader} from '../../../../src/grants/follow-protocol.ts';
 import {LocalCopy} from '../../../../src/grants/follow/local-copy.ts';
@@ -51,6 +52,7 @@ class Member {
 
 	constructor(root: string) {
 		this.root = root;
+		fs.chmodSync(root, 0o755);
 		const reader = new DirectoryReader(root);
 		const access = async <T>(read: () => Promise<T>): Promise<T> => {
 			this.reads++;
@@ -207,7 +209,6 @@ test('the bytes of a feed do not depend on anything outside its directories', as
 	};
 	const other = await readFirst(member => {
 		member.write({
-			t: 'directory 700',
 			't/db': 'directory 755',
 			't/db/sub': 'directory 755',
 			't/db/sub/key': 'file 644 secret',
@@ -231,6 +232,55 @@ test('a stream is recorded as a private read only if it has a file that not ever
 	});
 	for (const path of ['open', 'file', 'closed']) await member.stream([path], signal).next();
 	t.deepEqual(member.privateReads, ['file', 'closed']);
+});
+
+test('the directories above a granted one protect the copy as they do the original', async t => {
+	const {member, signal} = startMember(t, {
+		t: 'directory 711',
+		't/u': 'directory 700',
+		't/u/web': 'directory 755',
+	});
+	const {directory, next} = follow(t, member, ['t/u/web'], signal);
+	const readModes = async (): Promise<string[]> => {
+		await next();
+		return Object.values(readTree(directory, ['t'])).map(text => text.split(' ')[1]!);
+	};
+	t.deepEqual(await readModes(), ['711', '700', '755']);
+	member.write({'t/u': 'directory 750'});
+	t.deepEqual(await readModes(), ['711', '750', '755']);
+	fs.chmodSync(member.root, 0o750);
+	member.record('');
+	member.deliver();
+	t.deepEqual(await readModes(), ['710', '750', '755']);
+	// Another node has narrowed the directory, and its record is late.
+	fs.chmodSync(join(member.root, 't/u'), 0o700);
+	member.write({'t/u/web/key': 'file 644 secret'});
+	t.deepEqual(await readModes(), ['710', '700', '755', '644']);
+});
+
+test('a top-level directory of a follower admits nobody whom the root of the mount refuses', t => {
+	const id = fc.nat(2);
+	const access = fc.record({mode: fc.nat(0o777), uid: id, gid: id});
+	type Access = Parameters<typeof restrictByRoot>[0];
+	const property = fc.property(
+		access,
+		access,
+		fc.integer({min: 1, max: 3}),
+		fc.subarray([0, 1, 2]),
+		(top, root, user, groups) => {
+			// An owner can change the mode.
+			const getRights = ({mode, uid, gid}: Access): number =>
+				uid === user ? 7 : (mode >> (groups.includes(gid) ? 3 : 0)) & 7;
+			const original = (getRights(root) & 1) * getRights(top);
+			return (getRights(restrictByRoot(top, root)) & ~original) === 0;
+		},
+	);
+	t.notThrows(() => fc.assert(property, {seed: 1, numRuns: 5000}));
+	const [top, root] = [
+		{mode: 0o755, uid: 0, gid: 0},
+		{mode: 0o750, uid: 0, gid: 9},
+	];
+	t.deepEqual(restrictByRoot(top, root), root);
 });
 
 test('a feed follows a write through another link, and a directory that moves in', async t => {
