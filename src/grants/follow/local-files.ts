@@ -10,6 +10,7 @@ import {assumeBytePath, type BytePath, joinPath, pathToBytes} from '../../system
 import {withFile} from '../../system/util/replace-file.ts';
 
 const CHUNK_BYTES = 1 << 16;
+export const S_ISGID = 0o2000;
 
 /** A file on the disk is not the one that the follower has written. */
 export class LocalEditError extends HekafsError {
@@ -48,6 +49,10 @@ export const hasSameContent = (a: LocalState | undefined, b: LocalState): boolea
 
 export const isSameState = (a: LocalState | undefined, b: LocalState): boolean =>
 	a?.content === b.content && a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
+
+/** Returns a mode that is safe with any group: the group and the others keep only the permissions that both have. */
+export const removeGroupAccess = (mode: number): number =>
+	(mode & ~0o077) | (((mode >> 3) & mode & 0o7) * 0o011);
 
 /** Returns the argument for a system call on a path below a directory. */
 export const locate = (directory: string, path: BytePath): Buffer =>

@@ -2,7 +2,7 @@
 import {type BatchEntry} from '../../store/batch/format.ts';
 import {isNamespaceRootWith, readMappedIds} from '../../system/posix/capabilities.ts';
 import {S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
-import {type LocalState} from './local-files.ts';
+import {type LocalState, removeGroupAccess, S_ISGID} from './local-files.ts';
 
 export type PresentEntry = Exclude<BatchEntry, {type: 'removal'}>;
 type LocalOwner = Pick<LocalState, 'uid' | 'gid'>;
@@ -21,16 +21,21 @@ export class LocalOwners {
 
 	/**
 	 * Returns the local type, mode and owner of an entry.
-	 * @param own The owner of a file that this process creates. In a set-group-ID volume it has the volume's group.
+	 * @param own Of a directory that this process has created. In a set-group-ID volume it has the volume's group, which
+	 *   is meant to get the group's permissions.
 	 */
-	translate(entry: PresentEntry, own: LocalOwner): Omit<LocalState, 'content'> {
-		const [uid, gid] = [this.#translateId('uid', entry, own), this.#translateId('gid', entry, own)];
+	translate(entry: PresentEntry, own: Omit<LocalState, 'content'>): Omit<LocalState, 'content'> {
+		const isSharedVolume = (own.mode & S_ISGID) !== 0;
+		const isOwnGroup =
+			!isSharedVolume && this.#isMapped.gid(entry.gid) && process.getgroups!().includes(entry.gid);
+		const uid = this.#translateId('uid', entry, own);
+		const gid = isOwnGroup ? entry.gid : this.#translateId('gid', entry, own);
+		const mode = gid === entry.gid || isSharedVolume ? entry.mode : removeGroupAccess(entry.mode);
 		if (entry.type === 'symlink') return {uid, gid, mode: S_IFLNK | 0o777};
 		// A follower without root could not change a directory that denies it access.
-		if (entry.type === 'directory')
-			return {uid, gid, mode: S_IFDIR | entry.mode | (this.areCopied ? 0 : 0o700)};
+		if (entry.type === 'directory') return {uid, gid, mode: S_IFDIR | mode | (this.areCopied ? 0 : 0o700)};
 		// The mount of a member is `nosuid`.
-		return {uid, gid, mode: S_IFREG | (entry.mode & ~0o6000)};
+		return {uid, gid, mode: S_IFREG | (mode & ~0o6000)};
 	}
 
 	/** Whether this process can give an existing directory another owner and mode. */

@@ -5,10 +5,10 @@ import {HekafsError} from '../../system/errors.ts';
 import {Errno, hasErrorCode, ignoreSystemError} from '../../system/posix/errno.ts';
 import {flock, LOCK} from '../../system/posix/locks.ts';
 import {isNoSpace, overwriteFile, withFile} from '../../system/util/replace-file.ts';
+import {S_ISGID} from './local-files.ts';
 
 /** No granted directory can have this name. */
 export const META_NAME = '.hekafs';
-const S_ISGID = 0o2000;
 
 /** @throws HekafsError HEKAFS_REFUSED */
 export const refuseForeign = (directory: string, name: string): never => {

@@ -20,6 +20,7 @@ import {
 	LocalEditError,
 	locate,
 	removeFiles,
+	removeGroupAccess,
 	resolvePath,
 	withDirectory,
 } from './local-files.ts';
@@ -62,9 +63,9 @@ export const removePath = (placement: PlacementContext, path: BytePath): boolean
 /** Returns attributes that give nobody more access than either the present or the wanted ones. */
 const narrowAccess = (present: fs.Stats, wanted: LocalState): Omit<LocalState, 'content'> => {
 	const common = present.mode & wanted.mode;
-	const groupMask = present.gid === wanted.gid ? 0o070 : (common & 0o007) << 3;
+	const shared = present.gid === wanted.gid ? common : removeGroupAccess(common);
 	const uid = present.uid === wanted.uid ? wanted.uid : process.geteuid!();
-	const mode = (common & ~0o770) | (common & groupMask) | (wanted.mode & 0o700) | (present.mode & 0o1000);
+	const mode = (shared & ~0o700) | (wanted.mode & 0o700) | (present.mode & 0o1000);
 	return {mode, uid, gid: wanted.gid};
 };
 

@@ -172,7 +172,7 @@ export class StagedUpdate {
 		let entry: LocalEntry = wanted;
 		if (type === 'symlink') {
 			fs.symlinkSync(Buffer.from(wanted.content, 'latin1'), file);
-			if (this.#options.owners.areCopied) fs.lchownSync(file, wanted.uid, wanted.gid);
+			if (this.#needsChown(wanted)) fs.lchownSync(file, wanted.uid, wanted.gid);
 			entry = describeStats(fs.lstatSync(file), wanted.content);
 		} else if (type === 'file')
 			entry = withFile(file, 'wx', fd => {
@@ -191,12 +191,16 @@ export class StagedUpdate {
 		this.#changes.set(path, {path, entry, staged: parent === undefined ? name : undefined});
 	}
 
+	#needsChown({gid}: Pick<LocalState, 'gid'>): boolean {
+		return this.#options.owners.areCopied || gid !== this.#own.gid;
+	}
+
 	#setAttributes(name: BytePath, wanted: LocalState): LocalEntry {
 		return withFile(locate(this.#options.staging, name), 'r', fd => this.#setAttributesAt(fd, wanted));
 	}
 
 	#setAttributesAt(fd: number, {mode, uid, gid, content}: LocalState): LocalEntry {
-		if (this.#options.owners.areCopied) fs.fchownSync(fd, uid, gid);
+		if (this.#needsChown({gid})) fs.fchownSync(fd, uid, gid);
 		fs.fchmodSync(fd, mode & 0o7777);
 		return describeStats(fs.fstatSync(fd), content);
 	}

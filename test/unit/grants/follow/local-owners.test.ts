@@ -67,6 +67,22 @@ testWith('CAP_CHOWN')(
 	},
 );
 
+testWith('CAP_CHOWN')("a follower without root gives a group's permissions to no other group", async t => {
+	const directory = makeScratch(t);
+	fs.chownSync(directory, 65534, 65534);
+	const files = {web: 'directory 750', 'web/a': 'file 640 x', 'web/b': 'file 664 x', 'web/c': 'file 604 x'};
+	const receive = async (gid: number): Promise<string[]> => {
+		const body = `${AS_NOBODY} process.getgid = () => gid;
+		await using follower = new FedFollower(directory);
+		await follower.receive(String(gid), files);`;
+		t.is((await runWithFollower(body, {directory, files, gid})).stderr, '');
+		const stats = Object.keys(files).map(path => fs.statSync(join(directory, path)));
+		return stats.map(each => `${(each.mode & 0o777).toString(8)} ${each.gid}`);
+	};
+	t.deepEqual(await receive(4711), ['750 4711', '640 4711', '664 4711', '604 4711']);
+	t.deepEqual(await receive(33), ['700 65534', '600 65534', '644 65534', '600 65534']);
+});
+
 test('other users can read a copy that was made with umask 077', async t => {
 	const scratch = makeScratch(t);
 	const body = `process.umask(0o077);
