@@ -28,7 +28,8 @@ test('the hook untracks and ignores everything under the mount point, and --remo
 		run(['git', '-C', etc, '-c', 'user.name=root', '-c', 'user.email=root@localhost', ...args]);
 	await run([HOOK]);
 	for (const directory of ['hekafs/keys', 'default']) mkdirSync(join(etc, directory), {recursive: true});
-	for (const name of ['hekafs/keys/one', 'default/hekafs', 'other']) writeFileSync(join(etc, name), 'text\n');
+	for (const name of ['hekafs/keys/one', 'hekafs-grant', 'default/hekafs', 'other'])
+		writeFileSync(join(etc, name), 'text\n');
 	// An admin's own line, without a trailing newline.
 	writeFileSync(join(etc, '.gitignore'), '*.old');
 	await git('init', '-q');
@@ -40,12 +41,15 @@ test('the hook untracks and ignores everything under the mount point, and --remo
 	for (let time = 0; time < 2; time++) await run([HOOK, '-a']);
 	writeFileSync(join(etc, 'hekafs/keys/two'), 'text\n');
 	await git('add', '-A');
-	t.is(await git('ls-files', 'hekafs'), '');
+	t.is(await git('ls-files', 'hekafs', 'hekafs-grant'), '');
 	t.is((await git('ls-files', 'default', 'other')).trim(), 'default/hekafs\nother');
-	t.is(read('.gitignore'), '*.old\n/hekafs/\n');
+	t.is(read('.gitignore'), '*.old\n/hekafs/\n/hekafs-*grant*\n');
 	t.is(read('.etckeeper'), `${METADATA[1]}\n${METADATA[3]}\n`);
 	t.is(read('hekafs/keys/one'), 'text\n');
 
+	await run([HOOK, '--remove']);
+	t.is(read('.gitignore'), '*.old\n/hekafs-*grant*\n');
+	rmSync(join(etc, 'hekafs-grant'));
 	await run([HOOK, '--remove']);
 	t.is(read('.gitignore'), '*.old\n');
 });

@@ -56,6 +56,8 @@ soakTest(
 		const [, manual] = /^Documentation=file:\/\/(.*)$/m.exec(unit) ?? [];
 		t.true(manual !== undefined && existsSync(manual), manual);
 
+		t.true(existsSync(at('root/etc/etckeeper/update-ignore.d/hekafs')));
+
 		await using daemon = new LocalDaemon();
 		const flags = daemon.flags();
 		const options = flags.flatMap((flag, i) =>
@@ -69,7 +71,7 @@ soakTest(
 		t.is(daemon.mountedType(), undefined);
 
 		await runOrThrow([], [script, '--remove'], {env: {...env, DESTDIR: at('root')}});
-		t.false(existsSync(at('root/sbin/mount.hekafs')));
+		t.false(existsSync(at('root/sbin/mount.hekafs')) || existsSync(at('root/etc/etckeeper')));
 		t.true(existsSync(at('root/etc/hekafs.conf')), 'the settings file is retained');
 	},
 );
