@@ -14,6 +14,7 @@ import {displayPath} from '../../store/journal/log.ts';
 import {EXIT, HekafsError} from '../../system/errors.ts';
 import {lookUpAccount} from '../../system/util/accounts.ts';
 import {type BytePath, listAncestors, toBytePath} from '../../system/util/byte-path.ts';
+import {excludeFromEtckeeper} from '../../system/util/etckeeper.ts';
 import {formatAge} from '../../system/util/format-age.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {renderRows} from '../../system/util/text-table.ts';
@@ -195,6 +196,8 @@ const registerRedeem: RegisterCommand = (group, context) => {
 				const {redeemToken} = await import('../../grants/redeem.ts');
 				const fd = out === undefined ? undefined : createCredentialFile(out);
 				try {
+					if (out !== undefined)
+						excludeFromEtckeeper(out, text => context.terminal.err(`hfs_config: ${text}\n`));
 					const credential = await redeemToken(token, server, context.signal);
 					const [{name}, text] = [credential, formatCredential(credential)];
 					if (fd === undefined) printResult(context, {name, credential: text}, `${text}\n`);
