@@ -78,6 +78,10 @@ const readCredentialFile = (file: string): string => {
 	return buffer.toString(buffer[0] === 0xff ? 'utf16le' : 'utf8', 0, length);
 };
 
+/** Returns the file that `loadCredential` reads, if any. */
+export const findCredentialFile = (file: string | undefined, env = process.env): string | undefined =>
+	file ?? (env['HEKAFS_GRANT'] === undefined ? env['HEKAFS_GRANT_FILE'] : undefined);
+
 /**
  * Loads a credential from `file`, else from the text in `HEKAFS_GRANT`, else from the file `HEKAFS_GRANT_FILE`. The
  * file's mode is not checked, because container runtimes and CI systems provide secrets that all users can read.
@@ -85,11 +89,9 @@ const readCredentialFile = (file: string): string => {
  * @throws HekafsError HEKAFS_USAGE, which never quotes a secret.
  */
 export const loadCredential = (file: string | undefined, env = process.env): Credential | undefined => {
-	const {HEKAFS_GRANT: text, HEKAFS_GRANT_FILE: defaultFile} = env;
-	if (file === undefined && text !== undefined)
-		return unseal('credential', text, 'HEKAFS_GRANT') as Credential;
-	const path = file ?? defaultFile;
-	if (path === undefined) return undefined;
+	const [path, text] = [findCredentialFile(file, env), env['HEKAFS_GRANT']];
+	if (path === undefined)
+		return text === undefined ? undefined : (unseal('credential', text, 'HEKAFS_GRANT') as Credential);
 	if (Object.values(KINDS).some(({prefix}) => path.includes(prefix)))
 		throw new HekafsError('HEKAFS_USAGE', 'expected the name of a file, not the secret itself', {
 			remedy: 'Put the credential into a file, or into the environment variable HEKAFS_GRANT.',

@@ -1,6 +1,6 @@
 /** `hfs_config follow`: keeps the directories of a grant as plain files on the local disk. */
 import {parsePath} from '../../daemon/settings/config-values.ts';
-import {loadCredential} from '../../grants/credential.ts';
+import {findCredentialFile, loadCredential} from '../../grants/credential.ts';
 import {EXIT, HekafsError} from '../../system/errors.ts';
 import {escapeControls} from '../../system/util/terminal-text.ts';
 import {printResult, type RegisterCommand} from '../context.ts';
@@ -15,8 +15,9 @@ interface FollowFlags {
 const AFTER_HELP = `
 Needs no root, FUSE or GlusterFS. The directory must be empty at first, and stands
 for the root of the filesystem. Its file .hekafs/status.json has the release and
-the time of the last contact. After a revocation, the command erases the files
-and exits with 6.
+the time of the last contact. The grant needs --read. If the credential's file is
+replaced, the command continues with the new grant. After a revocation, it erases
+the files and exits with 6.
 
 Examples: follow and run hooks; fetch the files in an init container
   hfs_config follow /etc/hekafs --grant /etc/hekafs-grant --plugins /etc/hekafs.d
@@ -45,7 +46,15 @@ export const registerFollow: RegisterCommand = (program, context) => {
 						remedy: 'Give --grant FILE, or set HEKAFS_GRANT. See: hfs_config grant --help',
 					});
 				const log = (text: string): void => context.terminal.err(`${escapeControls(text)}\n`);
-				const options = {credential, directory, plugins, isOnce: once, allowsStale: allowStale, log};
+				const options = {
+					credential,
+					credentialFile: findCredentialFile(grant),
+					directory,
+					plugins,
+					isOnce: once,
+					allowsStale: allowStale,
+					log,
+				};
 				// Loaded late, so that the other commands start without HTTP/2.
 				const {runFollower} = await import('../../grants/follow/run-follower.ts');
 				const release = await runFollower(options, context.signal);

@@ -71,6 +71,14 @@ export class FollowerHooks {
 		);
 	}
 
+	get self(): NodeUuid {
+		return this.#options.self;
+	}
+
+	get isRunning(): boolean {
+		return this.#service.all.some(({status}) => status.state === 'running');
+	}
+
 	/** Loads the hooks, and reloads them from now on. Until it resolves, `list` lacks them. */
 	async load(): Promise<void> {
 		const {plugins, tasks} = this.#options;

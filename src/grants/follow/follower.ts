@@ -4,11 +4,14 @@ import {type RelayedTurns, type TurnPeers} from '../../deploy/hooks/hook-turn.ts
 import {decodeItems} from '../../store/batch/format.ts';
 import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
+import {abortWith} from '../../system/util/abort-with.ts';
 import {type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {mergeCalls, sleep, Timer} from '../../system/util/wait.ts';
 import {type GrantClient, type GrantSession} from '../client.ts';
+import {type Credential} from '../credential.ts';
 import {type GrantBody, type GrantPath} from '../endpoints.ts';
 import {type HookQuestion, identifyFollower} from '../follow-protocol.ts';
+import {CannotFollowError, type CredentialWatch} from './credential-watch.ts';
 import {type FollowerHooks} from './follower-hooks.ts';
 import {type LocalCopy} from './local-copy.ts';
 
@@ -22,9 +25,12 @@ const SILENCE_MS = 6 * times.followerHeartbeatMs;
 /** Nobody waits for the report of a new release, so it must not compete with the batches of other followers. */
 const REPORT_DELAY_MS = 2000;
 const ANSWER_POLL_MS = 100;
+/** inotify(7) would have to watch every link on the way to the file. */
+const CREDENTIAL_POLL_MS = 1000;
 
 export interface FollowOptions {
-	readonly client: Pick<GrantClient, 'connect'>;
+	readonly credentials: CredentialWatch;
+	readonly getClient: (credential: Credential) => Pick<GrantClient, 'connect'>;
 	/** As the client states it. */
 	readonly machine: string;
 	/** See `identifyFollower`. */
@@ -40,6 +46,13 @@ export interface FollowOptions {
 }
 
 const NO_HOOKS: HookResultsReply = {isComplete: true, results: []};
+
+/** Ends a connection, so that the next one uses another credential. */
+class SwitchRequest extends HekafsError {
+	constructor() {
+		super('HEKAFS_CONFLICT', 'the credential was replaced');
+	}
+}
 
 /** Erases the files, and returns the error to report. It names the revocation whatever becomes of the files. */
 const eraseRevoked = (copy: LocalCopy): HekafsError => {
@@ -79,6 +92,12 @@ export class Follower {
 	#view: {readonly revision: number} | undefined;
 	#lastReport = {text: '', atMs: 0};
 	#problem: string | undefined;
+	/** The last request for each hook's turn in this connection. */
+	readonly #turns = new Map<string, GrantBody<'/v1/grant/turn'>>();
+	/** Since when every attempt has found the current grant revoked. */
+	#revokedSinceMs: number | undefined;
+	/** The ID of a grant that is known to be revoked. */
+	#revoked: string | undefined;
 
 	constructor(options: FollowOptions) {
 		this.#options = options;
@@ -94,33 +113,102 @@ export class Follower {
 
 	/**
 	 * Follows until the signal aborts, or with `isOnce` until the files are current.
-	 * @throws HekafsError HEKAFS_KEY_REVOKED, after erasing the files; with `isOnce`, the last error.
+	 * @throws HekafsError HEKAFS_KEY_REVOKED, after erasing the files; CannotFollowError; with `isOnce`, the last error.
 	 */
 	async run(signal: AbortSignal): Promise<void> {
-		const {copy, tasks, isOnce} = this.#options;
-		try {
-			for (let failures = 0; ; failures++) {
-				const startMs = tasks.clock.now();
-				try {
-					await this.#follow(signal);
-					return;
-				} catch (error) {
-					if (signal.aborted && !isOnce) return;
-					if (signal.aborted || getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw error;
-					this.#setProblem(describeErrorInline(error));
-					if (isOnce && failures + 1 >= ONCE_ATTEMPTS) throw error;
-				}
-				if (!isOnce && tasks.clock.now() - startMs > RETRY_MS[1]) failures = 0;
-				const pauseMs = (Math.min(RETRY_MS[1], RETRY_MS[0] * 2 ** failures) * (1 + Math.random())) / 2;
-				await sleep(tasks.clock, pauseMs, signal).catch(() => undefined);
+		const {copy, credentials} = this.#options;
+		const [outcome] = await Promise.allSettled([this.#followWithRetries(signal)]);
+		await this.#hooks?.stop();
+		const error: unknown = outcome.status === 'rejected' ? outcome.reason : undefined;
+		// The wait for a replacement ends with the process, because the next start could not learn of the revocation.
+		const isAbandoned = this.#revoked === credentials.current.id && credentials.mustErase(Infinity);
+		if (isAbandoned || getErrorCode(error) === 'HEKAFS_KEY_REVOKED') throw eraseRevoked(copy);
+		if (outcome.status === 'rejected') throw error;
+	}
+
+	async #followWithRetries(signal: AbortSignal): Promise<void> {
+		const {credentials, tasks, isOnce} = this.#options;
+		for (let failures = 0; ; failures++) {
+			const startMs = tasks.clock.now();
+			try {
+				await this.#followNewest(signal);
+				return;
+			} catch (error) {
+				if (this.#noteRevocation(error)) throw error;
+				if (signal.aborted && !isOnce) return;
+				if (signal.aborted) throw error;
+				if (!(error instanceof SwitchRequest)) this.#setProblem(describeErrorInline(error));
+				if (error instanceof CannotFollowError || (isOnce && failures + 1 >= ONCE_ATTEMPTS)) throw error;
 			}
-		} catch (error) {
-			if (getErrorCode(error) !== 'HEKAFS_KEY_REVOKED') throw error;
-			await this.#hooks?.stop();
-			throw eraseRevoked(copy);
-		} finally {
-			await this.#hooks?.stop();
+			if (!isOnce && tasks.clock.now() - startMs > RETRY_MS[1]) failures = 0;
+			if (credentials.findDueReplacement() !== undefined) continue;
+			const pauseMs = (Math.min(RETRY_MS[1], RETRY_MS[0] * 2 ** failures) * (1 + Math.random())) / 2;
+			await sleep(tasks.clock, pauseMs, signal).catch(() => undefined);
 		}
+	}
+
+	/**
+	 * Call with each error of the current grant. An outage restarts the wait, because no replacement can work during it.
+	 * @returns Whether the files must be erased now.
+	 */
+	#noteRevocation(error: unknown): boolean {
+		const {credentials, tasks} = this.#options;
+		if (getErrorCode(error) !== 'HEKAFS_KEY_REVOKED') {
+			this.#revokedSinceMs = undefined;
+			return false;
+		}
+		if (this.#revoked !== credentials.current.id) this.#revokedSinceMs = undefined;
+		this.#revoked = credentials.current.id;
+		this.#revokedSinceMs ??= tasks.clock.now();
+		return credentials.mustErase(tasks.clock.now() - this.#revokedSinceMs);
+	}
+
+	/** Follows with the credential in the file, or else with the current one. @throws The error of the current grant. */
+	async #followNewest(signal: AbortSignal): Promise<void> {
+		const {credentials} = this.#options;
+		const replacement = credentials.findReplacement();
+		if (replacement !== undefined)
+			try {
+				await this.#follow(replacement, signal);
+				return;
+			} catch (error) {
+				if (credentials.current === replacement || signal.aborted) throw error;
+				credentials.noteFailure(replacement, error);
+			}
+		return this.#follow(credentials.current, signal);
+	}
+
+	/** @throws As `GrantClient.connect`; CannotFollowError. */
+	async #connect(credential: Credential, signal: AbortSignal): Promise<GrantSession> {
+		const session = await this.#options.getClient(credential).connect(signal);
+		if (session.grant.read.length > 0) return session;
+		session.close();
+		throw new CannotFollowError(session.grant.name);
+	}
+
+	/** Whether the file has another credential that works, and no deployment or hook depends on the present identity. */
+	async #shouldSwitch(signal: AbortSignal): Promise<boolean> {
+		const {credentials} = this.#options;
+		const isIdle = (): boolean =>
+			this.#view !== undefined && this.#questions.size === 0 && this.#hooks?.isRunning !== true;
+		const replacement = isIdle() ? credentials.findDueReplacement() : undefined;
+		if (replacement === undefined) return false;
+		try {
+			(await this.#connect(replacement, signal)).close();
+			return isIdle();
+		} catch (error) {
+			if (!signal.aborted) credentials.noteFailure(replacement, error);
+			return false;
+		}
+	}
+
+	/** Withdraws the present identity's hooks, so that no rollout waits for them or is stopped by their failure. */
+	async #withdrawHooks(): Promise<void> {
+		await this.#hooks?.stop();
+		this.#hooks = undefined;
+		const idle = {state: {activeMs: 0, hasFailed: false, ticket: 0}, sequence: Date.now() + 1};
+		for (const request of this.#turns.values()) await this.#call('/v1/grant/turn', {...request, ...idle});
+		await this.#report(null);
 	}
 
 	#setProblem(problem: string): void {
@@ -131,14 +219,21 @@ export class Follower {
 	}
 
 	/** Uses one connection. */
-	async #follow(signal: AbortSignal): Promise<void> {
-		const {client, isOnce} = this.#options;
-		using session = await client.connect(signal);
+	async #follow(credential: Credential, signal: AbortSignal): Promise<void> {
+		const {credentials, tasks, isOnce} = this.#options;
+		using session = await this.#connect(credential, signal);
 		this.#session = session;
+		const ending = new AbortController();
+		const unlink = abortWith(signal, ending);
+		const atLeastEveryMs = credentials.file === undefined ? Infinity : CREDENTIAL_POLL_MS;
+		const checks = tasks.run('read the credential', {atLeastEveryMs}, async () => {
+			if (await this.#shouldSwitch(ending.signal)) ending.abort(new SwitchRequest());
+		});
 		try {
-			if (!isOnce) await this.#loadHooks(session);
-			await this.#receive(session, signal);
+			if (!isOnce) await this.#loadHooks(session, signal);
+			await this.#receive(session, ending.signal, () => credentials.adopt(credential));
 		} catch (error) {
+			if (error instanceof SwitchRequest) await this.#withdrawHooks();
 			// The member sees for itself that a connection has ended, but not why the files cannot be stored.
 			const isLocal = [undefined, 'HEKAFS_REFUSED', 'HEKAFS_NO_SPACE'].includes(getErrorCode(error));
 			if (isLocal && !signal.aborted) await this.#report(describeErrorInline(error));
@@ -146,10 +241,14 @@ export class Follower {
 		} finally {
 			[this.#session, this.#view, this.#lastReport] = [undefined, undefined, {text: '', atMs: 0}];
 			this.#questions.clear();
+			this.#turns.clear();
+			unlink();
+			ending.abort();
+			await checks.stop();
 		}
 	}
 
-	async #receive(session: GrantSession, signal: AbortSignal): Promise<void> {
+	async #receive(session: GrantSession, signal: AbortSignal, onConfirmed: () => void): Promise<void> {
 		const {copy, tasks, isOnce, onCurrent} = this.#options;
 		const {grant, member} = session;
 		if (!copy.tree.configure(grant.read)) copy.setStatus({release: null});
@@ -179,6 +278,7 @@ export class Follower {
 				grant.read,
 			)) {
 				if (previous === undefined) {
+					onConfirmed();
 					copy.setStatus({member});
 					if (isOnce) return;
 					tasks.log(`following ${member} with the grant ${grant.name}`);
@@ -215,14 +315,18 @@ export class Follower {
 	}
 
 	/** The hooks take a third of the memory, so their code is loaded only if they are used. */
-	async #loadHooks({grant}: GrantSession): Promise<void> {
+	async #loadHooks({grant}: GrantSession, signal: AbortSignal): Promise<void> {
 		const {plugins, copy, tasks, machine} = this.#options;
-		if (plugins === undefined || this.#hooks !== undefined) return;
+		const self = identifyFollower(grant.id, machine, this.#instance);
+		if (plugins === undefined || this.#hooks?.self === self) return;
+		// Another grant gives the follower another identity in rollouts. The hooks continue from their saved state.
+		while (this.#hooks?.isRunning === true) await sleep(tasks.clock, ANSWER_POLL_MS, signal);
+		await this.#hooks?.stop();
 		const {FollowerHooks} = await import('./follower-hooks.ts');
 		this.#hooks = new FollowerHooks({
 			plugins,
 			tree: copy.tree,
-			self: identifyFollower(grant.id, machine, this.#instance),
+			self,
 			tasks,
 			relay: this.#relay,
 			changed: this.#reports.wake,
@@ -237,6 +341,7 @@ export class Follower {
 
 	readonly #relay: NonNullable<TurnPeers['relay']> = async (hook, state, settings) => {
 		const request = {instance: this.#instance, hook, ...settings, state, sequence: Date.now()};
+		this.#turns.set(hook, request);
 		return ((await this.#call('/v1/grant/turn', request)) as RelayedTurns | undefined) ?? null;
 	};
 

@@ -29,6 +29,9 @@ import {StagedUpdate} from './staged-update.ts';
 /** In META_NAME: the top-level names that belong to the follower, separated by slashes. */
 const NAMES_FILE = 'names';
 
+/** `excludeFromEtckeeper` can create the last. */
+const TOLERATED_NAMES = [META_NAME, 'lost+found', '.gitignore'];
+
 /** Receives the entries of one batch. */
 export interface TreeUpdate {
 	/** See `StagedUpdate.repaired`. */
@@ -89,7 +92,7 @@ export class LocalTree implements Disposable {
 		);
 		this.#names = saved === undefined ? names : splitNames(assumeBytePath(saved));
 		for (const name of listNames(directory))
-			if (![META_NAME, 'lost+found', ...this.#names].includes(name) && hasFiles(directory, name))
+			if (![...TOLERATED_NAMES, ...this.#names].includes(name) && hasFiles(directory, name))
 				refuseForeign(directory, name);
 		using resources = new DisposableStack();
 		this.meta = resources.use(new MetaDirectory(directory));

@@ -3,10 +3,12 @@ import {describeErrorInline, getErrorCode, HekafsError, type HekafsErrorCode} fr
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {sendDatagram} from '../../system/posix/sockets.ts';
 import {systemClock} from '../../system/util/coalescing-clock.ts';
+import {excludeFromEtckeeper} from '../../system/util/etckeeper.ts';
 import {TaskRunner} from '../../system/util/tasks.ts';
 import {GrantClient, getMachineName} from '../client.ts';
 import {type Credential} from '../credential.ts';
 import {type MemberContact} from '../protocol.ts';
+import {CredentialWatch} from './credential-watch.ts';
 import {Follower, type FollowOptions} from './follower.ts';
 import {LocalCopy} from './local-copy.ts';
 import {LocalTree, type LocalTreeOptions} from './local-tree.ts';
@@ -28,6 +30,8 @@ interface SavedMembers {
 
 interface FollowerSetup extends Pick<FollowOptions, 'plugins' | 'isOnce'> {
 	readonly credential: Credential;
+	/** See `CredentialWatchOptions.file`. */
+	readonly credentialFile: string | undefined;
 	/** An absolute path. */
 	readonly directory: string;
 	/** With `isOnce`: whether a complete copy is enough if it cannot be updated. */
@@ -67,10 +71,10 @@ const createClient = (credential: Credential, {meta}: LocalTree): GrantClient =>
 /** Follows into an open directory until the signal aborts, or the directory is detached. */
 const followInto = async (
 	tree: LocalTree,
-	options: FollowerSetup & Pick<FollowOptions, 'instance'>,
+	options: FollowerSetup & Pick<FollowOptions, 'instance' | 'credentials'>,
 	signal: AbortSignal,
 ): Promise<string | null> => {
-	const {credential, allowsStale, log} = options;
+	const {allowsStale, log} = options;
 	const tasks = new TaskRunner(systemClock, log);
 	const copy = new LocalCopy(tree, tasks);
 	const detached = new AbortController();
@@ -80,10 +84,11 @@ const followInto = async (
 	try {
 		// A machine must boot while the cluster is down.
 		if (copy.findCompleteRelease() !== null) notifyReady();
-		const client = createClient(credential, tree);
+		const clients = new Map<string, GrantClient>();
 		const follower = new Follower({
 			...options,
-			client,
+			getClient: credential =>
+				clients.getOrInsertComputed(credential.id, () => createClient(credential, tree)),
 			machine: getMachineName(),
 			copy,
 			tasks,
@@ -112,13 +117,16 @@ const followInto = async (
  * @throws HekafsError as `Follower.run` and `LocalTree`.
  */
 export const runFollower = async (options: FollowerSetup, signal: AbortSignal): Promise<string | null> => {
-	const {directory, isOnce, log} = options;
+	const {credential, credentialFile, directory, isOnce, log} = options;
+	const credentials = new CredentialWatch(credential, {file: credentialFile, now: systemClock.now, log});
+	if (credentials.file !== undefined) excludeFromEtckeeper(credentials.file, log);
 	/** Stays the same, so that the members do not list the follower twice. */
 	let instance: string | undefined;
 	for (let names: LocalTree['names'] = []; ;) {
 		using tree = openTree(directory, {names, log});
+		excludeFromEtckeeper(directory, log);
 		instance ??= tree.meta.instance;
-		const release = await followInto(tree, {...options, instance}, signal);
+		const release = await followInto(tree, {...options, instance, credentials}, signal);
 		if (isOnce || signal.aborted) return release;
 		log(`${directory} or its .hekafs was removed, so all files are fetched again`);
 		({names} = tree);
