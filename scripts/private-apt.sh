@@ -12,3 +12,14 @@ open_private_apt() {
 		-o "Dir::Etc::SourceList=$1/sources.list" -o Dir::Etc::SourceParts=/dev/null -o APT::Sandbox::User=root "${@:3}")
 	apt-get "${apt_options[@]}" --error-on=any update
 }
+
+# Unpacks etckeeper for its test (native-tests/support/programs.ts). Installing it would put /etc into a repository.
+unpack_etckeeper() {
+	local work
+	[ ! -e "$root/.unpacked-etckeeper" ] || return 0
+	work=$(mktemp -d)
+	(cd "$work" && open_private_apt "$work" bookworm && apt-get "${apt_options[@]}" download etckeeper) >"$work/log" 2>&1 ||
+		fail "cannot download etckeeper: $(grep -m 1 '^E: ' "$work/log")" "Check that a Debian mirror is reachable."
+	dpkg-deb --extract "$work"/etckeeper_*.deb "$root/.unpacked-etckeeper"
+	rm -r "$work"
+}

@@ -8,7 +8,7 @@ import {checkCommands} from '../support/documents/run-documented.ts';
 import {cutPower, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {asNobody} from '../support/programs.ts';
+import {asNobody, etckeeperPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {TEST_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -140,6 +140,12 @@ nativeTest(
 		await createGrant(host, host, 'a', 'web');
 		await using follower = await startFollower(host, 'a');
 		await checkFiles(t, host, follower);
+		for (const mode of ['700', '755']) {
+			await host.shell(`chmod ${mode} ${ROOT}`);
+			await waitFor(async () => (await host.shell('stat -c %a /srv/a/web')) === `${mode}\n`, {
+				what: 'the follower has the protection of the root',
+			});
+		}
 		await waitFor(async () => /^a@h1 +h1 +[\da-f]{12} +current$/m.test(await runHfsConfig(host, 'status')), {
 			what: 'status shows the follower',
 		});
@@ -196,6 +202,59 @@ nativeTest(
 		const runs = ['/etc/hekafs.d/runs', '/srv/a.d/runs', '/srv/b.d/runs'];
 		t.is(await host.shell('grep -l broken "$@" | wc -l; tail -qn 1 "$@"', runs), '1\n1\n1\n1\n');
 		t.regex(await runHfsConfig(host, 'run-hook', 'reload', 'b@h1'), /^b@h1: reload: ok\n$/);
+	},
+);
+
+nativeTest(
+	[...NEEDS, 'etckeeper'],
+	"etckeeper commits neither a follower's files nor its credential",
+	async t => {
+		await using cluster = await Cluster.startServing(1);
+		const host = cluster.host(1);
+		await host.shell(
+			`cd ${ROOT} && mkdir -p t/web && echo MARKER >t/web/key && chmod 700 t && chown 33:34 t`,
+		);
+		await host.shell('mkdir -p /srv/etc/open && chown nobody /srv/etc/open && cp -r "$1" /srv/etckeeper', [
+			etckeeperPath,
+		]);
+		const env = {
+			ETCKEEPER_DIR: '/srv/etc',
+			ETCKEEPER_CONF_DIR: '/srv/etckeeper/etc/etckeeper',
+			PATH: `/srv/etckeeper/usr/bin:${process.env['PATH']!}`,
+		};
+		const redeem = async (name: string): Promise<unknown> =>
+			host.run([...HFS_CONFIG, 'grant', 'redeem', '--out', `/srv/etc/${name} [1].new`], {
+				env,
+				input: await runHfsConfig(host, 'grant', 'create', name, '--read', 't/web'),
+			});
+		const follow = async (name: string, grant: string, prefix: readonly string[] = []): Promise<string> => {
+			const command = [...prefix, ...HFS_CONFIG, 'follow', `/srv/etc/${name}`, '--once', '--grant', grant];
+			const {exitCode, stderr} = await host.exec(command, {env});
+			t.is(exitCode, 0, stderr);
+			return stderr;
+		};
+		const commit = async (): Promise<string> =>
+			host.shell('date +%N >/srv/etc/other && etckeeper commit change >&2 && git -C /srv/etc ls-files', [], {
+				env,
+			});
+		const OTHERS = '.etckeeper\n.gitignore\nother\n';
+
+		await redeem('a');
+		t.is(await follow('early', '/srv/etc/a [1].new'), '');
+		t.is(await host.shell('stat -c "%a %u %g" /srv/etc/early/t'), '700 33 34\n');
+		await host.shell('etckeeper init', [], {env});
+		await redeem('b');
+		await createGrant(host, host, 'c', 't/web');
+		for (let time = 0; time < 2; time++) t.is(await follow('open', '/srv/c.grant', asNobody), '');
+		t.is(await commit(), OTHERS);
+
+		await host.shell('cd /srv/etc && cp -a early late && cp /srv/c.grant late.grant');
+		t.regex(await commit(), /^late\/t\/web\/key$/m);
+		await host.shell(`chmod 750 ${ROOT} && chmod 755 ${ROOT}/t`);
+		t.is((await follow('late', '/srv/etc/late.grant')).match(/remain in its history/g)?.length, 2);
+		await host.shell(`chmod 755 ${ROOT}`);
+		t.is(await host.shell('stat -c "%a %u %g" /srv/etc/late/t'), '750 0 0\n');
+		t.is(await commit(), OTHERS);
 	},
 );
 

@@ -38,6 +38,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/gluster/':
 		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost-server membership/mixed-versions membership/old-epochs',
 	'src/grants/': 'grants/',
+	'src/system/util/etckeeper.ts': 'grants/follower',
 	'src/grants/deployer/': 'cluster/deployer',
 	'src/heal/': `${CHANGES_OF_SET} cluster/markers cluster/cut-link cluster/lost-server cluster/fault-schedules cluster/no-quorum cluster/single-server checker/`,
 	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server membership/idle-nodes repair/rebuild`,

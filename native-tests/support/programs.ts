@@ -39,3 +39,6 @@ export const asNobody: readonly string[] = [
 
 /** With this environment glibc overwrites freed memory, so that a use after free crashes every time. */
 export const CHECKED_HEAP = {GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0:glibc.malloc.perturb=165'};
+
+/** The files of the package etckeeper, which `run-tests` unpacks. */
+export const etckeeperPath = fileURLToPath(new URL('../../../.unpacked-etckeeper', import.meta.url));

@@ -6,7 +6,7 @@ import {execFileSync} from 'node:child_process';
 import {accessSync, constants, existsSync, readFileSync} from 'node:fs';
 import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from './installed.ts';
-import {otherGlusterPath} from './programs.ts';
+import {etckeeperPath, otherGlusterPath} from './programs.ts';
 import {HAS_SOAK_TESTS} from './size.ts';
 import {keepEvidenceOnFailure} from './lab/evidence.ts';
 import {DEFAULT_TIMEOUT_MS} from './wait-for.ts';
@@ -63,6 +63,7 @@ const CHECKS = {
 		missing: 'the other version of GlusterFS (./run-tests other-gluster fetches it)',
 		check: () => existsSync(otherGlusterPath),
 	},
+	etckeeper: {missing: 'etckeeper (./run-tests native fetches it)', check: () => existsSync(etckeeperPath)},
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
 	gcc: {missing: 'gcc (packages gcc, libc6-dev)', check: () => hasProgram('gcc')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
