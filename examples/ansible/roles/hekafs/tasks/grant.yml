@@ -5,7 +5,8 @@
     # Not from this host's variables, which it could override with facts.
     hekafs_grant: '{{ hostvars[hekafs_member].hekafs_grants[inventory_hostname] }}'
     hekafs_grant_deploy: "{{ hekafs_grant.deploy | default([]) | map('regex_replace', '^/etc/hekafs/|/+$', '') | unique | sort }}"
-    hekafs_grant_read: "{{ (hekafs_grant.read | default([]) | map('regex_replace', '^/etc/hekafs/|/+$', '') | list + hekafs_grant_deploy) | unique | sort }}"
+    # A follower needs to read the directories that it deploys.
+    hekafs_grant_read: "{{ (hekafs_grant.read | default([]) | map('regex_replace', '^/etc/hekafs/|/+$', '') | list + (hekafs_grant_deploy if hekafs_follows else [])) | unique | sort }}"
     hekafs_grant_owners: '{{ hekafs_grant.owners | default([]) }}'
     hekafs_follows: '{{ inventory_hostname in groups.hekafs_followers | default([]) }}'
     hekafs_grant_file: "{{ '/etc/hekafs-grant' if hekafs_follows else '/etc/hekafs-deploy-grant' }}"
