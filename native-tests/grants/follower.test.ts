@@ -239,6 +239,8 @@ nativeTest(
 			});
 		const OTHERS = '.etckeeper\n.gitignore\nother\n';
 
+		// No package has installed its hooks on this member.
+		t.regex(await host.shell('cat /etc/.gitignore'), /^\/hekafs$/m);
 		await redeem('a');
 		t.is(await follow('early', '/srv/etc/a [1].new'), '');
 		t.is(await host.shell('stat -c "%a %u %g" /srv/etc/early/t'), '700 33 34\n');

@@ -270,7 +270,7 @@ export const startDaemon = async (
 	const stateStore = await claimDirectories(config, handover);
 	const self = await determineNodeUuid(config, stateStore);
 	const keys = await KeyStore.open(self, config, log);
-	if (handover === undefined) await prepareOverlayMountpoint(config.mountpoint);
+	if (handover === undefined) await prepareOverlayMountpoint(config.mountpoint, log);
 	debug('node %s, %o', self, config);
 	if (config.backend.kind === 'gluster') for (const text of checkTimeouts(config)) log(`warning: ${text}`);
 	const lockCheck = openLockCheckStore(config.run, handover !== undefined);

@@ -3,6 +3,7 @@ import path from 'node:path';
 import {run} from '../system/subprocess/command.ts';
 import {findMount, prepareMountPoint, forceUnmount} from '../gluster/mount-point.ts';
 import {getErrorCode, HekafsError} from '../system/errors.ts';
+import {excludeFromEtckeeper} from '../system/util/etckeeper.ts';
 
 /** Timeout for probing an existing mount. */
 const PROBE_TIMEOUT_MS = 3000;
@@ -31,7 +32,10 @@ const requireDead = async (mountpoint: string): Promise<void> => {
  * @throws HekafsError HEKAFS_BUSY if another filesystem is mounted there; HEKAFS_ALREADY_RUNNING if a running hekafsd
  *   serves it; HEKAFS_MOUNTPOINT_NOT_EMPTY if the directory contains files.
  */
-export const prepareOverlayMountpoint = async (mountpoint: string): Promise<void> => {
+export const prepareOverlayMountpoint = async (
+	mountpoint: string,
+	log: (text: string) => void,
+): Promise<void> => {
 	for (let i = 0; i < 8; i++) {
 		const mounted = findMount(mountpoint);
 		if (mounted === undefined) break;
@@ -46,4 +50,5 @@ export const prepareOverlayMountpoint = async (mountpoint: string): Promise<void
 		forceUnmount(mountpoint);
 	}
 	await prepareMountPoint(mountpoint);
+	excludeFromEtckeeper(mountpoint, log);
 };

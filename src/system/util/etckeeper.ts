@@ -54,6 +54,8 @@ export const excludeFromEtckeeper = (given: string, log: (text: string) => void)
 	const found = SYSTEMS.find(({directory}) => fs.existsSync(`${repository}/${directory}`));
 	const [system, name] = [found ?? SYSTEMS[0], relative(repository, path)];
 	const [file, line, isGit] = [`${repository}/${system.file}`, system.format(name), system === SYSTEMS[0]];
+	// The hook of an installation covers this path, and its removal takes the line away again.
+	if (name === 'hekafs' && fs.existsSync(`${repository}/etckeeper/update-ignore.d/hekafs`)) return;
 	// A follower without root can write only to its own directory.
 	const isIgnored =
 		ignoreSystemError(() => addLine(file, line)) ??
