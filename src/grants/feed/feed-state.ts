@@ -290,11 +290,13 @@ export class FeedState {
 		this.manifest = new Map(this.#entries.map(([path, {version}]) => [path, version]));
 		this.release = digestTexts(this.#entries.map(([, {digest}]) => digest));
 		this.version = digestTexts([...this.manifest.values()]);
-		const isClosed = (path: BytePath): boolean => ((entries.get(path)?.mode ?? 0) & 0o001) === 0;
-		this.hasPrivateFiles = this.#entries.some(
-			([path, {isDirectory, mode}]) =>
-				!isDirectory && ((mode & 0o004) === 0 || listAncestors(path).some(isClosed)),
-		);
+		const closed = new Set<BytePath>();
+		// A directory precedes its entries.
+		this.hasPrivateFiles = this.#entries.some(([path, {isDirectory, mode}]) => {
+			const isHidden = closed.has(getParentPath(path)) || (mode & (isDirectory ? 0o001 : 0o004)) === 0;
+			if (isDirectory && isHidden) closed.add(path);
+			return isHidden && !isDirectory;
+		});
 	}
 
 	/** Returns the batch for a follower that has `base`; without one, the batch has all entries. */

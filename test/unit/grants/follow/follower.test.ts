@@ -46,6 +46,7 @@ const startMember = async (t: ExecutionContext) => {
 		client: {sendOnce: () => t.fail()},
 		hooks: {all: [], getTurn: () => null},
 		hasQuorum: () => true,
+		listExpiredGrants: () => [],
 		listGrants: () => member.registry.grants,
 		listPeers: () => [],
 		listSilencesMs: () => [],
