@@ -7,7 +7,7 @@ readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd bzip
 readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl zstd)
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
-readonly TEST_PACKAGES=(age bind9 bind9-dnsutils btrfs-progs build-essential busybox chromium curl debhelper debian-archive-keyring dnsmasq-base e2fsprogs git haproxy inotify-tools kmod man-db musl nftables nginx procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
+readonly TEST_PACKAGES=(age bind9 bind9-dnsutils btrfs-progs build-essential busybox chromium curl debhelper debian-archive-keyring dnsmasq-base e2fsprogs git haproxy inotify-tools kmod man-db musl nftables nginx postgresql procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
 readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=26
 # The pinned Node.js, as npm ships it.

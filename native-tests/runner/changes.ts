@@ -79,6 +79,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'docs/guides/LEADER.md': 'cluster/locks',
 	'docs/guides/NODES.md':
 		'commands/guides membership/cloned membership/emptied membership/new-addresses membership/replaced',
+	'docs/guides/SECRETS.md': 'grants/password',
 	'docs/guides/RECOVERY.md': 'commands/guides recovery/recover.',
 	'docs/guides/TROUBLESHOOTING.md':
 		'commands/guides cluster/odd-clusters repair/automatic-scrub repair/rebuild repair/split-brain',

@@ -71,6 +71,10 @@ const CHECKS = {
 	busybox: {missing: 'busybox', check: () => hasProgram('busybox')},
 	haproxy: {missing: 'haproxy', check: () => hasProgram('haproxy')},
 	nginx: {missing: 'nginx', check: () => hasProgram('nginx')},
+	postgresql: {
+		missing: 'PostgreSQL (package postgresql)',
+		check: () => existsSync('/usr/lib/postgresql') && hasProgram('pg_ctlcluster'),
+	},
 	dns: {
 		missing: 'dnsmasq, named, dig (packages dnsmasq-base, bind9, bind9-dnsutils)',
 		check: () => ['dnsmasq', 'named', 'dig'].every(hasProgram),

@@ -244,12 +244,12 @@ export const assignAccess = (
 	for (const [path, entry] of entries) assignment.add(path, entry);
 	const [{undeclared}, {directory, place}] = [assignment, basis.declaration];
 	if (undeclared.size === 0) return assignment;
-	const lines = [...undeclared.keys()].map(path => `\n  ${formatAccessLine(directory, path, '0600')}`);
+	const lines = [...undeclared.keys()].map(path => `\n    ${formatAccessLine(directory, path, '0600')}`);
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
 		`every user could read these credentials, because their mode is not declared:${formatList([...undeclared.values()])}`,
 		{
-			remedy: `Nothing was changed. Declare 0600, or 0640 root GROUP for a service without root, or 0644 if a file is no secret. ${place}:${lines.join('')}`,
+			remedy: `Nothing was changed. ${place}:${lines.join('')}\n  For a service without root, declare 0640 root GROUP instead. If a file is no secret, declare 0644.`,
 		},
 	);
 };

@@ -115,7 +115,7 @@ test('the printed line declares the credential, whatever its name', async t => {
 			mkdirSync(join(cwd, 'src/d'));
 			writeFileSync(join(cwd, `src/d/${start}.env`), 'A=1\n', {mode: 0o644});
 			const {remedy} = await t.throwsAsync<HekafsError>(plan(cwd, {}), UNDECLARED);
-			writeFileSync(join(cwd, 'src/.hekafs-access'), remedy!.slice(remedy!.indexOf('\n')));
+			writeFileSync(join(cwd, 'src/.hekafs-access'), remedy!.split('\n')[1]!);
 			t.regex((await plan(cwd, {})).at(-1)!, /\.env 600$/);
 		}),
 		{seed: 97, numRuns: 60},
@@ -149,7 +149,7 @@ test('a stored rule changes no directory that only leads to the deployed files',
 test('--mode declares the mode of a file, and needs --widen to exceed a rule or its present mode', async t => {
 	const cwd = prepare(t, "echo 'a.env 0600' >root/p/.hekafs-access; touch root/p/old; chmod 600 root/p/old");
 	const {remedy} = await t.throwsAsync<HekafsError>(planFile(cwd, 'p/b.env'), UNDECLARED);
-	t.regex(remedy!, /Use --mode, or add to .*\/root\/p\/\.hekafs-access:\n {2}\/b\.env 0600$/);
+	t.regex(remedy!, /Use --mode, or add to .*\/root\/p\/\.hekafs-access:\n {4}\/b\.env 0600$/m);
 	t.deepEqual(await planFile(cwd, 'p/b.env', {mode: 0o640}), ['p/b.env 640']);
 	for (const name of ['p/a.env', 'p/old']) {
 		await t.throwsAsync(planFile(cwd, name, {mode: 0o640}), {message: /more access:\n {2}p\/.* -> 640$/});
