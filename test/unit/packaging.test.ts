@@ -103,7 +103,9 @@ testWith('root')(
 			const root = makeRoot(t);
 			chmodSync(join(root, 'etc/hekafs'), mode);
 			for (const file of files) writeFileSync(join(root, 'etc', file), '');
-			t.is(runScript(root, 'postinst', 'configure', 'hekafs-follower'), '');
+			mkdirSync(join(root, 'usr/lib/hekafs'), {recursive: true});
+			writeFileSync(join(root, 'usr/lib/hekafs/etckeeper-ignore'), 'echo excluded >&2', {mode: 0o755});
+			t.is(runScript(root, 'postinst', 'configure', 'hekafs-follower'), 'excluded\n');
 			return existsSync(join(root, 'etc/hekafs'));
 		};
 		t.false(survives(0o700, 'hekafs.conf'));

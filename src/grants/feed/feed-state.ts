@@ -29,14 +29,14 @@ const ATTEMPTS_MAX = 32;
 type Listed = ListedFile | Errno | undefined;
 
 /** The permission bits and the owner. */
-interface DirectoryAccess {
+interface FeedAccess {
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
 }
 
 /** For an ancestor that is no directory. It protects the files that were read just before it was moved away. */
-const CLOSED: DirectoryAccess = {mode: 0o700, uid: 0, gid: 0};
+const CLOSED: FeedAccess = {mode: 0o700, uid: 0, gid: 0};
 
 /** A path as a follower receives it. */
 export interface FeedEntry {
@@ -47,7 +47,7 @@ export interface FeedEntry {
 	/** The digest, and the mtime of a file. */
 	readonly version: string;
 	/** Set for a directory. */
-	readonly access: DirectoryAccess | undefined;
+	readonly access: FeedAccess | undefined;
 	readonly isDirectory: boolean;
 	readonly mode: number;
 	/** These two stay on the member. `stamp` is from `makeChangeStamp`. */
@@ -78,10 +78,10 @@ const encodeEntry = (
 /** The time of a directory would tell of files that were moved through it. */
 const NO_TIME = {mtimeSec: 0, mtimeNsec: 0};
 
-const encodeDirectory = (path: BytePath, access: DirectoryAccess): ReturnType<typeof encodeEntry> =>
+const encodeDirectory = (path: BytePath, access: FeedAccess): ReturnType<typeof encodeEntry> =>
 	encodeEntry({type: 'directory', path, ...access, ...NO_TIME});
 
-const readAccess = ({statx}: ListedFile): DirectoryAccess => {
+const readAccess = ({statx}: ListedFile): FeedAccess => {
 	const {mode, uid, gid} = decodeStatx(statx);
 	return {mode: mode & 0o7777, uid, gid};
 };
@@ -90,7 +90,7 @@ const readAccess = ({statx}: ListedFile): DirectoryAccess => {
  * Returns the attributes of a top-level directory that admit only users whom the root admits too. A follower's own
  * directory cannot take the root's attributes, since it may be a volume of another user.
  */
-export const restrictByRoot = (top: DirectoryAccess, root: DirectoryAccess): DirectoryAccess => {
+export const restrictByRoot = (top: FeedAccess, root: FeedAccess): FeedAccess => {
 	if ((root.mode & 0o011) === 0o011) return top;
 	const common = (top.mode >> 3) & top.mode & 0o7;
 	const bits = top.gid === root.gid ? top.mode : common * 0o011;

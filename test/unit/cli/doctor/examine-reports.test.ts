@@ -1,4 +1,4 @@
-/** The doctor's comparison of validators between nodes, and its warning of a low disk. */
+/** The doctor's comparison of validators between nodes, and its warnings of a low disk and of expiring grants. */
 import test from 'ava';
 import {type Observations} from '../../../../src/cli/doctor/observations.ts';
 import {type StatusReport} from '../../../../src/membership/report.ts';
@@ -68,4 +68,16 @@ test('warns of a disk that is low on space', t => {
 	const {code, text} = onlyFinding({report: asObserved(doctorReport({space}))});
 	t.is(code, 'disk-low');
 	t.regex(text, /100 MiB free/);
+});
+
+test('doctor warns of a grant that expires soon or has expired, and spares its successor', t => {
+	const find = (hasExpired: boolean) =>
+		onlyFinding({
+			report: asObserved(
+				doctorReport({grantExpiries: [{name: 'ci', expiresAt: '2030-01-01T00:00:00.000Z', hasExpired}]}),
+			),
+		});
+	t.like(find(false), {code: 'grant-expiring', subject: 'ci'});
+	t.like(find(true), {code: 'grant-expired', subject: 'ci'});
+	t.regex(JSON.stringify(find(true)), /grant revoke --expired ci/);
 });

@@ -27,6 +27,7 @@ const deploy = async (
 			: {followers: clock.now() - startMs >= returnsAtMs ? [FAILED] : before};
 	const followers = new FollowerService({
 		tasks,
+		listExpiredGrants: () => (clock.now() - startMs < expiresAtMs ? [] : [{id: 'g'}]),
 		listGrants: () => (clock.now() - startMs < expiresAtMs ? [{id: 'g', read: toPaths('web')}] : []),
 		listPeers: () => ['failed', 'other'],
 		listSilencesMs: () => [],
