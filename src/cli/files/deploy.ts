@@ -8,11 +8,12 @@ import {chooseOwnerFor, requirePermitted} from '../../grants/deployer/permission
 import {hidePrivateKey} from '../../deploy/plan/private-keys.ts';
 import {type Proposal} from '../../deploy/plan/proposal.ts';
 import {type StatusReport} from '../../membership/report.ts';
+import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {type TransactionOutcome} from '../../store/transaction/transactions.ts';
 import {EXIT, type ExitCode, HekafsError, describeCauses} from '../../system/errors.ts';
-import {type BytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {escapeControls} from '../../system/util/terminal-text.ts';
 import {type CommandContext, runOperation, fetchLines} from '../context.ts';
@@ -108,14 +109,21 @@ export const requireGranted = async (
 
 /** Returns the part of an `ApplyTarget` that depends on the node and the user. */
 export const describeTarget = (
-	{holder}: CommandContext,
-	{mountpoint, quota}: StatusReport,
-): Omit<ApplyTarget, 'current'> => ({
-	root: mountpoint,
-	quota,
-	chooseOwner: holder && chooseOwnerFor(holder.grant),
-	isConfined: holder !== undefined,
-});
+	context: CommandContext,
+	report: StatusReport,
+): Omit<ApplyTarget, 'current'> => {
+	const [{holder, signal}, {proveTree, readable}] = [context, createPlanHost(context, report)];
+	const includes = (path: BytePath): boolean =>
+		readable?.some(directory => isWithin(path, directory) || isWithin(directory, path)) ??
+		path !== METADATA_DIRECTORY;
+	return {
+		root: report.mountpoint,
+		quota: report.quota,
+		chooseOwner: holder && chooseOwnerFor(holder.grant),
+		isConfined: holder !== undefined,
+		scanVisible: async () => scanTree(await proveTree(), {signal, includes, skipsDamage: true}),
+	};
+};
 
 /** Parses `--mode`. @throws HekafsError HEKAFS_USAGE. */
 export const parseMode = (text: string): number => {

@@ -32,7 +32,7 @@ import {requireGuardsKept} from './import-guard.ts';
 import {measureGrowth} from './limits.ts';
 import {selectComparable} from './owners.ts';
 import {listParents} from './past-plan.ts';
-import {PrivateOrigins} from './private-origins.ts';
+import {findCopies, PrivateOrigins} from './private-origins.ts';
 import {type Proposal, requireNothingInTheWay, readEntryContent} from './proposal.ts';
 
 /** The options of the same names of `hfs_config apply`. */
@@ -54,6 +54,8 @@ export interface ApplyTarget {
 	readonly chooseOwner?: ChooseOwner | undefined;
 	/** See `readStoredRules`. */
 	readonly isConfined?: boolean | undefined;
+	/** Scans all that the user may see, to find the private originals of new files. */
+	readonly scanVisible?: () => Promise<TreeScan>;
 }
 
 const NO_TIME = {sec: 0n, nsec: 0};
@@ -134,7 +136,9 @@ const proposeEntries = async (
 		(deployed.get(top)!.mode & 0o001) === 0 &&
 		flags.perms === true &&
 		![...current.keys()].some(path => path !== top && isWithin(path, top));
-	const access = assignAccess(deployed, flags, {
+	const readProposed = (path: BytePath): Buffer =>
+		readEntryContent(directory, toRelativePath(top, path), deployed.get(path));
+	const access = await assignAccess(deployed, flags, {
 		current,
 		rules,
 		chooseOwner,
@@ -142,7 +146,9 @@ const proposeEntries = async (
 		keepsAccess: path => path === top && current.has(top) && !takesTop(),
 		isPassage: path => current.get(path)?.kind === 'directory' && (hasSingleFiles || !isWithin(path, top)),
 		isUnchanged: path => digested.get(path)?.digest === deployed.get(path)!.digest,
-		readProposed: path => readEntryContent(directory, toRelativePath(top, path), deployed.get(path)),
+		readProposed,
+		findCopies: async files =>
+			findCopies(files, readProposed, root, (await target.scanVisible?.()) ?? new Map()),
 		readCurrent,
 		findOrigin: (path, content) => origins.find(path, content),
 		declaration: locateDeclaration(source, root),

@@ -73,6 +73,8 @@ export interface AccessBasis {
 	readonly readProposed: (path: BytePath) => Buffer;
 	readonly readCurrent: (path: BytePath) => Buffer;
 	readonly findOrigin: (path: BytePath, content: Buffer) => PrivateOrigin | undefined;
+	/** Searches the other directories of the tree; see `findCopies`. */
+	readonly findCopies: (candidates: TreeScan) => Promise<ReadonlyMap<BytePath, BytePath>>;
 	/** Where the user can declare a mode: the directory of the rules, and how a remedy names that place. */
 	readonly declaration: {readonly directory: BytePath; readonly place: string};
 }
@@ -81,8 +83,10 @@ export interface AccessBasis {
 class AccessAssignment {
 	readonly assigned = new Map<BytePath, DigestedFile>();
 	readonly warnings = new Map<BytePath, string>();
-	/** The secrets that all users could read, although no mode is declared, with the reason. */
-	readonly undeclared = new Map<BytePath, string>();
+	/** The secrets that all users could read, although no mode is declared. A copy has the path of its original. */
+	readonly undeclared = new Map<BytePath, BytePath | undefined>();
+	/** The other new files that all users can read without a declared mode. */
+	readonly published = new Map<BytePath, ScannedFile>();
 	/** Describes the files that need `--widen`, although no existing mode shows that. */
 	readonly widened: string[] = [];
 	readonly #flags: AccessFlags;
@@ -174,9 +178,11 @@ class AccessAssignment {
 		const [name, {mode, perms, isDraft}] = [displayPath(path), this.#flags];
 		const narrow = (): void => this.#assign(path, entry, {...entry, mode: entry.mode & OWNER_ONLY});
 		if (kind === 'private key' && this.#basis.current.get(path)?.kind !== 'file' && perms !== true) narrow();
-		if (!this.#isPublic(path) || (kind ?? original) === undefined) return;
+		if (!this.#isPublic(path)) return;
 		if (mode !== undefined || this.#findModeRule(path, 'file') !== undefined) {
 			if (kind === 'private key') this.warnings.set(path, `every user can read the private key in ${name}`);
+		} else if ((kind ?? original) === undefined) {
+			if (!this.#basis.current.has(path)) this.published.set(path, entry);
 		} else if (kind !== undefined && this.#wasPublic(path, kind))
 			this.warnings.set(
 				path,
@@ -189,11 +195,7 @@ class AccessAssignment {
 				`only the owner can read the private key in ${name}, unless ${ACCESS_FILE} declares a mode`,
 			);
 		} else if (isDraft === true) narrow();
-		else
-			this.undeclared.set(
-				path,
-				original === undefined ? name : `${name}, a copy of ${displayPath(original)}`,
-			);
+		else this.undeclared.set(path, original);
 	}
 
 	/** Whether all users can read such a secret at a path already. A narrower mode would lock its service out. */
@@ -228,26 +230,32 @@ class AccessAssignment {
 /**
  * Returns the entries with the owners and modes that they get.
  * @param entries Each directory precedes its contents.
- * @returns `warnings` matter only for the files that change. `widened` describes the files that need `--widen`, besides those of `listWiderModes`.
+ * @returns `warnings` matter only for the files that change. `widened` describes the files that need `--widen`, besides
+ *   those of `listWiderModes`.
  * @throws HekafsError HEKAFS_REFUSED if all users could read a credential whose mode is not declared.
  */
-export const assignAccess = (
+export const assignAccess = async (
 	entries: DigestedTree,
 	flags: AccessFlags,
 	basis: AccessBasis,
-): {
+): Promise<{
 	readonly assigned: DigestedTree;
 	readonly warnings: ReadonlyMap<BytePath, string>;
 	readonly widened: readonly string[];
-} => {
+}> => {
 	const assignment = new AccessAssignment(flags, basis);
 	for (const [path, entry] of entries) assignment.add(path, entry);
-	const [{undeclared}, {directory, place}] = [assignment, basis.declaration];
+	const [{undeclared, published}, {directory, place}] = [assignment, basis.declaration];
+	if (published.size > 0) for (const copy of await basis.findCopies(published)) undeclared.set(...copy);
 	if (undeclared.size === 0) return assignment;
+	const names = [...undeclared].map(
+		([path, original]) =>
+			displayPath(path) + (original === undefined ? '' : `, a copy of ${displayPath(original)}`),
+	);
 	const lines = [...undeclared.keys()].map(path => `\n    ${formatAccessLine(directory, path, '0600')}`);
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
-		`every user could read these credentials, because their mode is not declared:${formatList([...undeclared.values()])}`,
+		`every user could read these credentials, because their mode is not declared:${formatList(names)}`,
 		{
 			remedy: `Nothing was changed. ${place}:${lines.join('')}\n  For a service without root, declare 0640 root GROUP instead. If a file is no secret, declare 0644.`,
 		},

@@ -1,8 +1,10 @@
 /** Finds the private file from which a deployment moves or copies a content. */
 import {hash} from 'node:crypto';
 import {type TreeScan} from '../../store/backup/scan.ts';
+import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath, getBaseName, isWithin} from '../../system/util/byte-path.ts';
 import {isPublicIn} from './exposure.ts';
+import {readEntryContent} from './proposal.ts';
 
 /** A file of the tree that not every user can read. */
 export interface PrivateOrigin {
@@ -29,7 +31,38 @@ const MIN_SIMILARITY = 0.5;
 const listLines = (content: Buffer): ReadonlySet<string> =>
 	new Set(content.toString('latin1').split(/\r?\n/));
 
-/** Reads a private file only if a candidate has its size, or the source lacks it. */
+/** Lists the private files that are large enough to be told apart. */
+const listPrivateFiles = (tree: TreeScan): BytePath[] =>
+	[...tree].flatMap(([path, {kind, size}]) =>
+		kind === 'file' && size >= MIN_BYTES && !isPublicIn([tree], path) ? [path] : [],
+	);
+
+/**
+ * Returns the private original of each candidate that is an exact copy of one.
+ * @param others Entries of the tree at `root`, with their directories.
+ */
+export const findCopies = (
+	candidates: TreeScan,
+	readCandidate: (path: BytePath) => Buffer,
+	root: string,
+	others: TreeScan,
+): ReadonlyMap<BytePath, BytePath> => {
+	const sizes = new Set([...candidates.values()].map(({size}) => size));
+	const originals = new Map<string, BytePath>();
+	for (const path of listPrivateFiles(others).filter(each => sizes.has(others.get(each)!.size))) {
+		// Another writer may have removed the file, or it may be damaged. Neither concerns this deployment.
+		const content = ignoreSystemError(() => readEntryContent(root, path, others.get(path)));
+		if (content !== undefined) originals.set(hash('sha256', content), path);
+	}
+	return new Map(
+		(originals.size === 0 ? [] : [...candidates.keys()]).flatMap(path => {
+			const original = originals.get(hash('sha256', readCandidate(path)));
+			return original === undefined ? [] : [[path, original]];
+		}),
+	);
+};
+
+/** Searches the directory of a deployment. Reads a private file only if a candidate has its size, or the source lacks it. */
 export class PrivateOrigins {
 	readonly #search: OriginSearch;
 	readonly #bySize: ReadonlyMap<number, readonly BytePath[]>;
@@ -40,11 +73,7 @@ export class PrivateOrigins {
 
 	constructor(search: OriginSearch) {
 		const {top, current, isAbandoned, removes} = search;
-		const files = [...current].flatMap(([path, {kind, size}]) =>
-			kind === 'file' && size >= MIN_BYTES && isWithin(path, top) && !isPublicIn([current], path)
-				? [path]
-				: [],
-		);
+		const files = listPrivateFiles(current).filter(path => isWithin(path, top));
 		this.#search = search;
 		this.#abandoned = files.filter(isAbandoned);
 		// Of equal contents, the last one counts, and a move explains more than a copy.

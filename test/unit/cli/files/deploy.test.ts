@@ -552,6 +552,15 @@ test('without a terminal, a plan shows contents only with --diff, and never thos
 	t.deepEqual(await dryRun(' --diff'), ['MARKER-a', '(credential that every user can read)']);
 });
 
+test('a new file that is a copy of a private one in another directory needs a declared mode', async t => {
+	const {sh, hfs} = await start(t);
+	sh('mkdir mnt/other; echo hunter2 | tee src/new >mnt/other/db; chmod 600 mnt/other/db');
+	for (const command of [APPLY, 'apply --file src/new p/new --yes --owner'])
+		t.regex(await hfs(command, 6), /not declared:\n {2}p\/new, a copy of other\/db\n/);
+	sh('echo hunter3 >src/new');
+	await hfs(APPLY, 0);
+});
+
 test('the digest of a private file is not the hash of its content', async t => {
 	const {sh, hfs} = await start(t);
 	const hash = sh('chmod 600 mnt/p/a; echo new >src/a; sha256sum <mnt/p/a').slice(0, 64);
