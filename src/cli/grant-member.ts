@@ -2,7 +2,8 @@
 import {writeFileSync} from 'node:fs';
 import {Writable} from 'node:stream';
 import * as z from 'zod';
-import {hasPrivateFiles} from '../deploy/plan/present-file.ts';
+import {findPrivateFiles, readPresentFile} from '../deploy/plan/present-file.ts';
+import {isOnlyPem} from '../deploy/plan/private-keys.ts';
 import {HolderChannel} from '../grants/deployer/channel.ts';
 import {
 	type CommandRequest,
@@ -10,7 +11,7 @@ import {
 	type CommandSetup,
 	type RelayMessage,
 } from '../grants/deployer/protocol.ts';
-import {confineLine, confineRequest} from '../grants/deployer/requests.ts';
+import {confineLine, confineRequest, type UnreadableFiles} from '../grants/deployer/requests.ts';
 import {isGranted, listGranted} from '../grants/grant.ts';
 import {describeError, EXIT, type ExitCode} from '../system/errors.ts';
 import {ignoreSystemError} from '../system/posix/errno.ts';
@@ -21,13 +22,21 @@ import {type Terminal} from './terminal.ts';
 
 const answerSchema = z.union([z.string().max(1000).nullable(), z.literal(false)]);
 
+/** A file that cannot be examined may be a password. */
+const findUnreadable = ({grant, mountpoint}: CommandSetup): UnreadableFiles =>
+	ignoreSystemError(() => {
+		let found: UnreadableFiles = 'none';
+		for (const top of listGranted(grant, 'inspect').filter(each => !isGranted(grant, 'read', each)))
+			for (const path of findPrivateFiles(mountpoint, top)) {
+				if (!isOnlyPem(readPresentFile(mountpoint, path).content)) return 'any';
+				found = 'pem';
+			}
+		return found;
+	}) ?? 'any';
+
 const createHolder = (setup: CommandSetup, request: CommandRequest, channel: HolderChannel): Holder => {
-	const {grant, mountpoint} = setup;
-	const restricted = listGranted(grant, 'inspect').filter(each => !isGranted(grant, 'read', each));
 	/** One scan serves all lines of a response. */
-	let hasUnreadable: boolean | undefined;
-	const findUnreadable = (): boolean =>
-		ignoreSystemError(() => restricted.some(each => hasPrivateFiles(mountpoint, each))) ?? true;
+	let unreadable: UnreadableFiles | undefined;
 	return {
 		...setup,
 		request,
@@ -37,10 +46,10 @@ const createHolder = (setup: CommandSetup, request: CommandRequest, channel: Hol
 			return async schema => channel.read(schema, signal);
 		},
 		confineRequest(path, body) {
-			hasUnreadable ||= undefined;
+			if (unreadable !== 'any') unreadable = undefined;
 			return confineRequest(setup, path, body);
 		},
-		confineLine: (path, line) => confineLine(setup, path, line, () => (hasUnreadable ??= findUnreadable())),
+		confineLine: (path, line) => confineLine(setup, path, line, () => (unreadable ??= findUnreadable(setup))),
 	};
 };
 

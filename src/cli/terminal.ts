@@ -94,7 +94,7 @@ export const processTerminal = (): Terminal => {
 		},
 		outColours: stdout.isTTY && env['NO_COLOR'] === undefined && env['TERM'] !== 'dumb',
 		outIsTerminal: stdout.isTTY,
-		outIsAttended: stdout.isTTY && !/^(true|1)$/i.test(env['CI'] ?? ''),
+		outIsAttended: stdout.isTTY && /^(false|0|)$/i.test(env['CI'] ?? ''),
 		errIsTerminal: stderr.isTTY,
 		errStream: stderr,
 		async ask(...args) {

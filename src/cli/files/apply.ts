@@ -7,7 +7,7 @@ import * as z from 'zod';
 import {readExclusions} from '../../deploy/plan/exclusions.ts';
 import {isPublicIn} from '../../deploy/plan/exposure.ts';
 import {digestFile, planFiles} from '../../deploy/plan/file-plan.ts';
-import {listPrivateAncestors} from '../../deploy/plan/import-guard.ts';
+import {listGuards} from '../../deploy/plan/import-guard.ts';
 import {getSourceLimits, listIrreversible} from '../../deploy/plan/limits.ts';
 import {requireSameIds} from '../../deploy/plan/owners.ts';
 import {type Proposal, listRequestedChanges} from '../../deploy/plan/proposal.ts';
@@ -173,10 +173,10 @@ const planDirectory = async (
 		),
 	);
 	await requireDigest(context, request, [digest]);
-	const guards = flags.perms === true && extracted === undefined ? listPrivateAncestors(source) : [];
+	const guards = extracted === undefined ? listGuards(source, takesAccess(flags)) : [];
 	const target = {...describeTarget(context, report), current, tree};
 	return {
-		...(await planApply({...local, listed: extracted?.listed, guards}, target, flags, copies, signal)),
+		...(await planApply({...local, name, listed: extracted?.listed, guards}, target, flags, copies, signal)),
 		digest,
 	};
 };
@@ -203,8 +203,15 @@ const planSingleFile = async (context: CommandContext, request: ApplyRequest): P
 	const target = {...describeTarget(context, report), current};
 	// A pipe has no owner or mode.
 	const used = access === undefined ? {...flags, perms: false, owner: false, executability: false} : flags;
+	const guards = holder === undefined && access !== undefined ? listGuards(source, takesAccess(flags)) : [];
 	return {
-		...(await planFiles([{...access, path, content: readFileSync(file)}], target, used, copies, signal)),
+		...(await planFiles(
+			[{...access, path, content: readFileSync(file), guards}],
+			target,
+			used,
+			copies,
+			signal,
+		)),
 		digest,
 	};
 };

@@ -1,7 +1,7 @@
 /** `hfs_config init [--from DIR]`: populates an empty config filesystem. */
 import {chmodSync, mkdirSync, readdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {listPrivateAncestors} from '../../deploy/plan/import-guard.ts';
+import {listGuards} from '../../deploy/plan/import-guard.ts';
 import {requireSameIds} from '../../deploy/plan/owners.ts';
 import {type InitialFile} from '../../heal/initial-tree.ts';
 import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
@@ -66,7 +66,7 @@ const init = async (context: CommandContext, {from, widen = false}: InitFlags): 
 	const source =
 		given === undefined
 			? await scanSource(builtIn.tree, target, signal)
-			: {...given, guards: listPrivateAncestors(given.directory)};
+			: {...given, guards: listGuards(given.directory, true)};
 	const proposal = await planApply(
 		source,
 		{root, current, quota: report.quota},

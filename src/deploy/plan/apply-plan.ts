@@ -91,6 +91,19 @@ const collectRules = async (
 	return {rules: sortRules([...stored, ...used]), warnings};
 };
 
+/** See `AccessBasis.orphans`. @param used The rules that match a deployed entry. */
+const listOrphans = (
+	declared: readonly AccessRule[],
+	used: readonly AccessRule[],
+	current: TreeScan,
+	isAbandoned: (path: BytePath) => boolean,
+): BytePath[] => {
+	const stale = declared.filter(rule => !used.includes(rule) && ((rule.mode ?? 0o004) & 0o004) === 0);
+	return [...current].flatMap(([path, {kind}]) =>
+		kind === 'file' && stale.some(({matches}) => matches(path, false)) && isAbandoned(path) ? [path] : [],
+	);
+};
+
 const locateDeclaration = (
 	{top, entries, hasSingleFiles}: LocalSource,
 	root: string,
@@ -150,17 +163,20 @@ const proposeEntries = async (
 		findCopies: async files =>
 			findCopies(files, readProposed, root, (await target.scanVisible?.()) ?? new Map()),
 		readCurrent,
-		findOrigin: (path, content) => origins.find(path, content),
+		origins,
+		orphans: removes ? listOrphans(source.rules ?? [], rules, current, isAbandoned) : [],
 		declaration: locateDeclaration(source, root),
 	});
-	const ownTop = isImplied(top)
-		? []
-		: [{...deployed.get(top)!, name: source.name ?? 'at the top of the source'}];
+	const isImport = flags.perms === true || flags.owner === true;
+	const ownTop =
+		isImport && !isImplied(top)
+			? [{...deployed.get(top)!, name: source.name ?? 'at the top of the source'}]
+			: [];
 	return {
 		proposed: withoutIdentity(access.assigned),
 		digested: withoutIdentity(digested),
 		widened: access.widened,
-		guards: flags.perms === true ? [...ownTop, ...(source.guards ?? [])] : [],
+		guards: [...ownTop, ...(source.guards ?? [])],
 		ruleWarnings: warnings,
 		fileWarnings: access.warnings,
 		accounts: selectComparable(rules.flatMap(({origin, accounts}) => (origin === 'shared' ? [] : accounts))),
@@ -204,13 +220,12 @@ export const planApply = async (
 		if (widened.length > 0)
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`the modes of the source would give group or others more access:${formatList(widened)}`,
+				`the new modes would give group or others more access:${formatList(widened)}`,
 				{
-					remedy:
-						'Nothing was changed. Check .hekafs-access, and omit --perms for files from git, which stores no private modes. If these modes are intended, add --widen.',
+					remedy: `Nothing was changed. Check .hekafs-access${flags.perms === true ? ', and omit --perms for files from git, which stores no private modes' : ''}. If these modes are intended, add --widen.`,
 				},
 			);
-		requireGuardsKept(guards, {...plan, top, proposed}, flags.owner === true);
+		requireGuardsKept(guards, {...plan, proposed}, flags);
 	}
 	requireNothingInTheWay(plan, 'the source');
 	const excluded = [...current].flatMap(([path, {kind}]) =>

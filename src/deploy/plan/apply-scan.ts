@@ -40,7 +40,7 @@ export interface LocalSource {
 	readonly rules?: readonly AccessRule[];
 	/** As in `ExtractedArchive`. Default: all directories. */
 	readonly listed?: ReadonlySet<BytePath> | undefined;
-	/** From `listPrivateAncestors`. */
+	/** From `listGuards`. */
 	readonly guards?: readonly SourceGuard[] | undefined;
 	/** Whether only its regular files are deployed, and its directories merely lead to them. */
 	readonly hasSingleFiles?: boolean;

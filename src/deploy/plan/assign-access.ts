@@ -6,14 +6,14 @@ import {type DigestedFile, type DigestedTree} from '../../store/backup/restore-p
 import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {type BytePath, getParentPath} from '../../system/util/byte-path.ts';
+import {type BytePath, getBaseName, getParentPath} from '../../system/util/byte-path.ts';
 import {formatList} from '../../system/util/format.ts';
 import {ACCESS_FILE, formatAccessLine} from './access-file.ts';
 import {type AccessRule, applyAccessRules, type EntryAccess} from './access-rules.ts';
-import {recognizeSecret, type SecretKind} from './credentials.ts';
+import {recognizeSecret, type RecognizedSecret} from './credentials.ts';
 import {describeAccess, isProtectedLike, isPublicIn} from './exposure.ts';
 import {listParents} from './past-plan.ts';
-import {type PrivateOrigin} from './private-origins.ts';
+import {type PrivateOrigins} from './private-origins.ts';
 
 /** The options of the same names of `hfs_config apply`. */
 export interface AccessFlags {
@@ -72,19 +72,26 @@ export interface AccessBasis {
 	readonly isUnchanged: (path: BytePath) => boolean;
 	readonly readProposed: (path: BytePath) => Buffer;
 	readonly readCurrent: (path: BytePath) => Buffer;
-	readonly findOrigin: (path: BytePath, content: Buffer) => PrivateOrigin | undefined;
+	readonly origins: PrivateOrigins;
+	/** The removed files for which the source still declares a private mode. */
+	readonly orphans: readonly BytePath[];
 	/** Searches the other directories of the tree; see `findCopies`. */
 	readonly findCopies: (candidates: TreeScan) => Promise<ReadonlyMap<BytePath, BytePath>>;
 	/** Where the user can declare a mode: the directory of the rules, and how a remedy names that place. */
 	readonly declaration: {readonly directory: BytePath; readonly place: string};
 }
 
+const describeCopy = (original: BytePath): string =>
+	`the content of the private file ${displayPath(original)}`;
+
 /** Gives the entries of one deployment their owners and modes. By default a new one belongs to root, as after `cp -r`. */
 class AccessAssignment {
 	readonly assigned = new Map<BytePath, DigestedFile>();
 	readonly warnings = new Map<BytePath, string>();
-	/** The secrets that all users could read, although no mode is declared. A copy has the path of its original. */
-	readonly undeclared = new Map<BytePath, BytePath | undefined>();
+	/** The secrets that all users could read, although no mode is declared. Each has what marks it. */
+	readonly undeclared = new Map<BytePath, string>();
+	/** The private files that have a new name. */
+	readonly moved = new Set<BytePath>();
 	/** The other new files that all users can read without a declared mode. */
 	readonly published = new Map<BytePath, ScannedFile>();
 	/** Describes the files that need `--widen`, although no existing mode shows that. */
@@ -99,7 +106,7 @@ class AccessAssignment {
 
 	/** Call it for a directory before its entries. */
 	add(path: BytePath, found: DigestedFile): void {
-		const {current, isImplied, isUnchanged, readProposed, findOrigin} = this.#basis;
+		const {current, isImplied, isUnchanged, readProposed, origins} = this.#basis;
 		const entry = isImplied(path) ? {...found, mode: NEW_MODE_MASK} : found;
 		const access = this.#getDefault(path, entry);
 		this.#assign(path, entry, access);
@@ -110,9 +117,9 @@ class AccessAssignment {
 			: current.get(path)?.kind !== 'file';
 		if (!hasNewReaders) return;
 		const content = readProposed(path);
-		const origin = findOrigin(path, content);
+		const origin = origins.find(path, content);
 		if (origin?.isMove === true) this.#protectMoved(path, entry, origin.path);
-		else this.#protectSecret(path, {...entry, ...access}, recognizeSecret(path, content), origin?.path);
+		else this.#protectSecret(path, {...entry, ...access}, content, origin?.path);
 	}
 
 	#isPublic(path: BytePath): boolean {
@@ -174,19 +181,23 @@ class AccessAssignment {
 	 * @param entry Has the access for which nothing is declared.
 	 * @param original The private file of which it is a copy.
 	 */
-	#protectSecret(path: BytePath, entry: DigestedFile, kind?: SecretKind, original?: BytePath): void {
+	#protectSecret(path: BytePath, entry: DigestedFile, content: Buffer, original?: BytePath): void {
+		const secret = recognizeSecret(path, content);
+		const [kind, wasPublic] = [secret?.kind, secret !== undefined && this.#wasPublic(path, secret, content)];
 		const [name, {mode, perms, isDraft}] = [displayPath(path), this.#flags];
 		const narrow = (): void => this.#assign(path, entry, {...entry, mode: entry.mode & OWNER_ONLY});
-		if (kind === 'private key' && this.#basis.current.get(path)?.kind !== 'file' && perms !== true) narrow();
+		const isNew = this.#basis.current.get(path)?.kind !== 'file' && !wasPublic;
+		if (kind === 'private key' && isNew && perms !== true) narrow();
 		if (!this.#isPublic(path)) return;
 		if (mode !== undefined || this.#findModeRule(path, 'file') !== undefined) {
 			if (kind === 'private key') this.warnings.set(path, `every user can read the private key in ${name}`);
 		} else if ((kind ?? original) === undefined) {
-			if (!this.#basis.current.has(path)) this.published.set(path, entry);
-		} else if (kind !== undefined && this.#wasPublic(path, kind))
+			if (!this.#basis.current.has(path) && getBaseName(path) !== ACCESS_FILE)
+				this.published.set(path, entry);
+		} else if (wasPublic)
 			this.warnings.set(
 				path,
-				`every user can read the ${kind} in ${name}; declare its mode in ${ACCESS_FILE}`,
+				`every user can read the ${kind!} in ${name}; declare its mode in ${ACCESS_FILE}`,
 			);
 		else if (kind === 'private key') {
 			narrow();
@@ -195,14 +206,15 @@ class AccessAssignment {
 				`only the owner can read the private key in ${name}, unless ${ACCESS_FILE} declares a mode`,
 			);
 		} else if (isDraft === true) narrow();
-		else this.undeclared.set(path, original);
+		else this.undeclared.set(path, secret?.clue ?? describeCopy(original!));
 	}
 
-	/** Whether all users can read such a secret at a path already. A narrower mode would lock its service out. */
-	#wasPublic(path: BytePath, kind: SecretKind): boolean {
-		const {current, readCurrent} = this.#basis;
-		if (current.get(path)?.kind !== 'file' || !isPublicIn([current], path)) return false;
-		const former = recognizeSecret(path, readCurrent(path));
+	/** Whether all users can read this secret already, or such a one at its path. A narrower mode would lock its service out. */
+	#wasPublic(path: BytePath, {kind}: RecognizedSecret, content: Buffer): boolean {
+		const {current, readCurrent, origins} = this.#basis;
+		if (!current.has(path)) return origins.isPublished(content);
+		if (current.get(path)!.kind !== 'file' || !isPublicIn([current], path)) return false;
+		const former = recognizeSecret(path, readCurrent(path))?.kind;
 		return kind === 'private key' ? former === kind : former !== undefined;
 	}
 
@@ -210,6 +222,7 @@ class AccessAssignment {
 	#protectMoved(path: BytePath, entry: DigestedFile, origin: BytePath): void {
 		const [{perms, owner}, {current}] = [this.#flags, this.#basis];
 		const former = current.get(origin)!;
+		this.moved.add(origin);
 		const directories = listParents(path).map(each => this.assigned.get(each)!);
 		const isProtected = listParents(origin).every(each => isProtectedLike(directories, current.get(each)!));
 		const allowed = isProtected ? former.mode & 0o777 : former.mode & OWNER_ONLY;
@@ -222,7 +235,7 @@ class AccessAssignment {
 		else if (this.#findModeRule(path, 'file') === undefined && this.assigned.get(path)!.mode !== entry.mode)
 			this.warnings.set(
 				path,
-				`${name} gets ${access}, because it has the content of the private file ${displayPath(origin)}; declare its mode in ${ACCESS_FILE}`,
+				`${name} gets ${access}, because it seems to be the private file ${displayPath(origin)} under a new name; declare its mode in ${ACCESS_FILE}`,
 			);
 	}
 }
@@ -245,19 +258,26 @@ export const assignAccess = async (
 }> => {
 	const assignment = new AccessAssignment(flags, basis);
 	for (const [path, entry] of entries) assignment.add(path, entry);
-	const [{undeclared, published}, {directory, place}] = [assignment, basis.declaration];
-	if (published.size > 0) for (const copy of await basis.findCopies(published)) undeclared.set(...copy);
+	const [{assigned, undeclared, published, moved}, {directory, place}] = [assignment, basis.declaration];
+	// A file that is renamed and rewritten at once has nothing in common with its former self.
+	const orphan = basis.orphans.find(path => !moved.has(path));
+	if (orphan !== undefined)
+		for (const path of published.keys())
+			undeclared.set(path, `no rule, while the rule of the removed ${displayPath(orphan)} is still there`);
+	if (published.size > 0)
+		for (const [path, original] of await basis.findCopies(published))
+			undeclared.set(path, describeCopy(original));
 	if (undeclared.size === 0) return assignment;
-	const names = [...undeclared].map(
-		([path, original]) =>
-			displayPath(path) + (original === undefined ? '' : `, a copy of ${displayPath(original)}`),
+	const names = [...undeclared].map(([path, clue]) => `${displayPath(path)} has ${clue}`);
+	const lines = [...undeclared.keys()].map(
+		path =>
+			`\n    ${formatAccessLine(directory, path, `0${(assigned.get(path)!.mode & OWNER_ONLY).toString(8).padStart(3, '0')}`)}`,
 	);
-	const lines = [...undeclared.keys()].map(path => `\n    ${formatAccessLine(directory, path, '0600')}`);
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
 		`every user could read these credentials, because their mode is not declared:${formatList(names)}`,
 		{
-			remedy: `Nothing was changed. ${place}:${lines.join('')}\n  For a service without root, declare 0640 root GROUP instead. If a file is no secret, declare 0644.`,
+			remedy: `Nothing was changed. ${place}:${lines.join('')}\n  For a service without root, declare 0640 root GROUP instead. If a file is no secret, declare 0644, or 0755 for a program.`,
 		},
 	);
 };

@@ -3,22 +3,38 @@ import {createPrivateKey} from 'node:crypto';
 import {type BytePath, getBaseName} from '../../system/util/byte-path.ts';
 import {hasPrivateKey} from './private-keys.ts';
 
-const NAMES = [
-	/\.env$|^\.env\./,
-	/\.(key|p12|pfx|jks|keytab)$/,
-	/(^|\.)(htpasswd|netrc|pgpass)$/,
-	/(^|[._-])(passwords?|tokens?|secrets?|credentials|privatekey)(\.(txt|json|ya?ml))?$/,
-];
-const EXAMPLE_NAME = /(^|[._-])(example|sample|template|dist)([._-]|$)/;
+const WORD = '(passwords?|tokens?|secrets?|credentials|(api|private)[_-]?key)';
 
-const TEXT_FORMATS = [
-	// WireGuard.
-	/^[ \t]*(Private|Preshared)Key[ \t]*=[ \t]*[\w+/]{43}=/im,
-	// The hashes of htpasswd(1) and crypt(5).
-	/^[^\s:]+:(\$(apr1|2[aby]|[156y])\$|\{SHA\})/m,
-	// A member of a JSON object, unless its value is empty, a variable or a path.
-	/(password|token|secret|api_?key)"\s*:\s*"[^"$<{/]/i,
+/** Each has the test that the content must pass too. */
+const NAMES: ReadonlyArray<readonly [RegExp, (text: string) => boolean]> = [
+	[/\.env(rc)?(\.|$)|(^|\.)(htpasswd|netrc|pgpass|p12|pfx|jks|keytab)$/, () => true],
+	// Also the public keys of APT and DNSSEC.
+	[/\.key$/, text => !/PUBLIC KEY|\sDNSKEY\s/.test(text)],
+	[new RegExp(`${WORD}\\.(json|ya?ml)$`), () => true],
+	// Unlike PAM's common-password, or a script.
+	[new RegExp(`${WORD}(\\.txt)?$`), text => !text.trim().includes('\n')],
 ];
+const EXAMPLE_NAME = /(^|\.)(example|sample|template|dist)(\.[^.]+)?$/;
+
+const TEXT_FORMATS = {
+	'a WireGuard key': /^[ \t]*(Private|Preshared)Key[ \t]*=[ \t]*[\w+/]{43}=/im,
+	// As in htpasswd(1) and crypt(5).
+	'a password hash': /^[^\s:]+:(\$(apr1|2[aby]|[156y])\$|\{SHA\})/m,
+};
+
+/** The value is one word of ASCII. */
+const JSON_MEMBER = /"([\w-]{0,40}?)(password|token|secret|api_?key|auth)"\s*:\s*"([!#-~]+)"/gi;
+/** A variable, a path, a version, or a label of a user interface. */
+const NO_SECRET = /^([$<{/^~]|\d+\.\d|[A-Z][a-z]*:?$)/;
+
+const findJsonSecret = (text: string): string | undefined => {
+	for (const [, prefix, word, value] of text.matchAll(JSON_MEMBER)) {
+		// `imagePullSecret` names a secret, and `auth` may name a method.
+		const isName = (prefix !== '' || word === 'auth') && /^[a-z_-]+\d?$/.test(value!);
+		if (!isName && !NO_SECRET.test(value!)) return `the JSON member "${prefix!}${word!}"`;
+	}
+	return undefined;
+};
 
 const DER_SEQUENCE = 0x30;
 /** Version 3 and the content type of a PFX (RFC 7292), in hexadecimal. */
@@ -34,21 +50,29 @@ const isDerKey = (key: Buffer): boolean =>
 		}
 	});
 
-const hasCredentialFormat = (content: Buffer): boolean => {
+const findFormat = (content: Buffer, text: string): string | undefined => {
 	// A text may begin with that byte too, but has no INTEGER or OBJECT IDENTIFIER right after it.
 	const isDer = content[0] === DER_SEQUENCE && content.subarray(2, 10).some(byte => byte === 2 || byte === 6);
-	if (isDer && (PKCS12.test(content.toString('hex', 0, 32)) || isDerKey(content))) return true;
-	const text = content.toString('latin1');
-	return TEXT_FORMATS.some(format => format.test(text));
+	if (isDer && PKCS12.test(content.toString('hex', 0, 32))) return 'the format PKCS #12';
+	if (isDer && isDerKey(content)) return 'a private key in DER';
+	return Object.entries(TEXT_FORMATS).find(([, format]) => format.test(text))?.[0] ?? findJsonSecret(text);
 };
 
-/** As a message names it. */
-export type SecretKind = 'private key' | 'credential';
+/** Both fields are phrases for messages. */
+export interface RecognizedSecret {
+	readonly kind: 'private key' | 'credential';
+	/** What the file has that marks it. */
+	readonly clue: string;
+}
 
-/** Returns what a regular file holds, if that is a secret. The name of an example does not count. */
-export const recognizeSecret = (path: BytePath, content: Buffer): SecretKind | undefined => {
-	if (hasPrivateKey(content)) return 'private key';
-	const name = getBaseName(path).toLowerCase();
-	const isNamed = NAMES.some(each => each.test(name)) && !EXAMPLE_NAME.test(name);
-	return isNamed || hasCredentialFormat(content) ? 'credential' : undefined;
+/** Returns what a regular file holds, if that is a secret. The name of an example or an empty file does not count. */
+export const recognizeSecret = (path: BytePath, content: Buffer): RecognizedSecret | undefined => {
+	if (hasPrivateKey(content)) return {kind: 'private key', clue: 'a private key'};
+	const [name, text] = [getBaseName(path).toLowerCase(), content.toString('latin1')];
+	const isNamed =
+		text !== '' &&
+		!EXAMPLE_NAME.test(name) &&
+		NAMES.some(([pattern, accepts]) => pattern.test(name) && accepts(text));
+	const clue = isNamed ? 'the name of a credential' : findFormat(content, text);
+	return clue === undefined ? undefined : {kind: 'credential', clue};
 };

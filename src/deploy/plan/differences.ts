@@ -8,7 +8,7 @@ import {displayPath} from '../../store/journal/log.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {escapeContent} from '../../system/util/terminal-text.ts';
-import {recognizeSecret, type SecretKind} from './credentials.ts';
+import {recognizeSecret, type RecognizedSecret} from './credentials.ts';
 import {isPublicIn} from './exposure.ts';
 import {formatAction} from './past-plan.ts';
 import {readPresentFile} from './present-file.ts';
@@ -143,12 +143,12 @@ const readContents = (
 ):
 	| {readonly from: Buffer; readonly to: Buffer}
 	| 'private content'
-	| `${SecretKind} that every user can read` => {
+	| `${RecognizedSecret['kind']} that every user can read` => {
 	const [before, after] = [current.get(file), proposed.get(file)];
 	if (!isPublicIn([proposed, current], file)) return 'private content';
 	const to = readEntryContent(source, file, after);
 	const secret = after!.kind === 'file' ? recognizeSecret(file, to) : undefined;
-	if (secret !== undefined) return `${secret} that every user can read`;
+	if (secret !== undefined) return `${secret.kind} that every user can read`;
 	if (privateVersions?.has(file) === true || (before !== undefined && !isPublicIn([current], file)))
 		return 'private content';
 	if (before?.kind !== 'file') return {from: readEntryContent(root, file, before), to};

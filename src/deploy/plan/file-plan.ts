@@ -6,6 +6,7 @@ import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {type BytePath, findCommonAncestor, getParentPath} from '../../system/util/byte-path.ts';
 import {type EntryAccess, readAccessRules} from './access-rules.ts';
 import {type ApplyTarget, type CopyFlags, planApply} from './apply-plan.ts';
+import {type SourceGuard} from './import-guard.ts';
 import {type Proposal, readEntryContent} from './proposal.ts';
 
 /** A local file. `access` is undefined if it has come through a pipe. */
@@ -18,6 +19,8 @@ export interface SourceFile {
 interface FileDraft extends Partial<EntryAccess> {
 	readonly path: BytePath;
 	readonly content: Buffer;
+	/** From `listGuards`. */
+	readonly guards?: readonly SourceGuard[];
 }
 
 /** Returns the SHA-256 of a file, which is also its version in the history; `absent` if there is none. */
@@ -51,6 +54,13 @@ export const planFiles = async (
 		entries: await scanTree(local.tree, {signal}),
 	} as const;
 	const rules = await readAccessRules({...source, root: target.root}, source.entries);
-	const proposal = await planApply({...source, rules, hasSingleFiles: true}, target, flags, into, signal);
+	const guards = drafts.flatMap(draft => draft.guards ?? []);
+	const proposal = await planApply(
+		{...source, rules, guards, hasSingleFiles: true},
+		target,
+		flags,
+		into,
+		signal,
+	);
 	return {...proposal, top: findCommonAncestor(drafts.map(({path}) => path)), conflicts: 'paths'};
 };

@@ -29,17 +29,12 @@ export const readPresentFile = (root: string, path: BytePath): PresentFile => {
 	}));
 };
 
-/** Whether some user cannot read a regular file at or below a path. @throws The system error. */
-export const hasPrivateFiles = (root: string, top: BytePath): boolean => {
-	const visit = (path: BytePath, isHidden: () => boolean): boolean => {
-		const stats = lstatSync(fullPath(root, path), {throwIfNoEntry: false});
-		if (stats?.isFile() === true) return (stats.mode & 0o004) === 0 || isHidden();
-		if (stats?.isDirectory() !== true) return false;
-		const hidesEntries = (stats.mode & 0o001) === 0 ? () => true : isHidden;
-		return readdirSync(fullPath(root, path), 'buffer').some(name =>
-			visit(joinPath(path, toBytePath(name)), hidesEntries),
-		);
-	};
-	let isTopHidden: boolean | undefined;
-	return visit(top, () => (isTopHidden ??= isBehindPrivateDirectory(root, top)));
-};
+/** Yields the regular files at or below a path that some user cannot read. @throws The system error. */
+export function* findPrivateFiles(root: string, path: BytePath, isHidden?: boolean): Generator<BytePath> {
+	const stats = lstatSync(fullPath(root, path), {throwIfNoEntry: false});
+	if (stats === undefined) return;
+	isHidden ??= isBehindPrivateDirectory(root, path);
+	if (stats.isFile() && (isHidden || (stats.mode & 0o004) === 0)) yield path;
+	for (const name of stats.isDirectory() ? readdirSync(fullPath(root, path), 'buffer') : [])
+		yield* findPrivateFiles(root, joinPath(path, toBytePath(name)), isHidden || (stats.mode & 0o001) === 0);
+}

@@ -30,3 +30,15 @@ export const hasPrivateKey = (content: Buffer): boolean => {
 /** Returns the output of a validator or hook, unless it quotes a private key. */
 export const hidePrivateKey = (output: string): string =>
 	hasPrivateKey(Buffer.from(output)) ? 'its output has a private key, and is not shown' : output;
+
+const PEM_BLOCK = /-----BEGIN [A-Z\d ]+-----\s+M[A-Za-z\d+/]{63}[A-Za-z\d+/=\s]+-----END [A-Z\d ]+-----/g;
+
+/** Whether a file has only keys and certificates in PEM. Unlike for a password, `mayQuotePem` can tell a quote of one. */
+export const isOnlyPem = (content: Buffer): boolean =>
+	content.toString('latin1').replaceAll(PEM_BLOCK, '').trim() === '';
+
+/** Whether a message has a run of base64. The answer does not depend on any key, and so reveals nothing about one. */
+export const mayQuotePem = (message: string): boolean =>
+	(message.match(/[A-Za-z\d+/]{16,}/g) ?? []).some(
+		run => /[A-Z]/.test(run) && /[a-z]/.test(run) && (run.length >= 32 || /[\d+]/.test(run)),
+	);

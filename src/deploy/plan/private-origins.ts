@@ -1,6 +1,6 @@
 /** Finds the private file from which a deployment moves or copies a content. */
 import {hash} from 'node:crypto';
-import {type TreeScan} from '../../store/backup/scan.ts';
+import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath, getBaseName, isWithin} from '../../system/util/byte-path.ts';
 import {isPublicIn} from './exposure.ts';
@@ -91,6 +91,17 @@ export class PrivateOrigins {
 		return origin === undefined || origin === path
 			? undefined
 			: {path: origin, isMove: this.#search.isAbandoned(origin)};
+	}
+
+	/** Whether every user can read a content at another path already. */
+	isPublished(content: Buffer): boolean {
+		const {current, readCurrent} = this.#search;
+		const isEqual = ([path, {kind, size}]: [BytePath, ScannedFile]): boolean =>
+			kind === 'file' &&
+			size === content.length &&
+			isPublicIn([current], path) &&
+			readCurrent(path).equals(content);
+		return current.entries().some(isEqual);
 	}
 
 	#findEqual(content: Buffer): BytePath | undefined {

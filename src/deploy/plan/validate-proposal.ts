@@ -25,8 +25,8 @@ import {formatSize} from '../../system/util/format.ts';
 import {isPublicIn} from './exposure.ts';
 import {type PathResult, type PlanHost} from './host.ts';
 import {type Inexactness} from './past-files.ts';
-import {hidePrivateKey} from './private-keys.ts';
-import {type Proposal} from './proposal.ts';
+import {hidePrivateKey, isOnlyPem, mayQuotePem} from './private-keys.ts';
+import {type Proposal, readEntryContent} from './proposal.ts';
 
 /** A file or directory that a validator has not accepted. */
 interface ProposalRejection {
@@ -133,15 +133,19 @@ const listUnreadable = (host: PlanHost, {current, privateVersions}: Proposal, co
 	});
 
 /**
- * @param only The directories that the validators see, in which the files that the user may not read are empty. Default:
- *   the whole tree.
+ * @param only The directories that the validators see, in which the files that the user may not read are empty, unless
+ *   they satisfy `isOnlyPem`. Default: the whole tree.
  */
 const validateCopy = async (
 	host: PlanHost,
 	proposal: Proposal,
 	request: {readonly paths: BytePath[]; readonly all?: boolean},
 	only?: readonly BytePath[],
-): Promise<{readonly results: readonly PathResult[]; readonly hasEmptied: boolean}> => {
+): Promise<{
+	readonly results: readonly PathResult[];
+	readonly hasEmptied: boolean;
+	readonly hasPem: boolean;
+}> => {
 	const isIncluded = (path: BytePath): boolean =>
 		only?.some(directory => isWithin(path, directory) || isWithin(directory, path)) ?? true;
 	const {mountpoint} = host.report;
@@ -154,9 +158,13 @@ const validateCopy = async (
 		});
 	});
 	const unreadable = only === undefined ? [] : listUnreadable(host, proposal, copied);
-	for (const path of unreadable) copy.empty(path);
+	// A server loads its key before it has checked all of its configuration.
+	const isPem = (path: BytePath): boolean =>
+		ignoreSystemError(() => isOnlyPem(readEntryContent(copy.tree, path, copied.get(path)))) === true;
+	const emptied = unreadable.filter(path => !isPem(path));
+	for (const path of emptied) copy.empty(path);
 	const results = await host.validateTree({root: copy.tree, ...request, isIsolated: only !== undefined});
-	return {results, hasEmptied: unreadable.length > 0};
+	return {results, hasEmptied: emptied.length > 0, hasPem: emptied.length < unreadable.length};
 };
 
 /** Replaces the output of a plugin for the holder of a grant. */
@@ -169,7 +177,7 @@ const omitNumbers = (message: string): string => message.replaceAll(/\d+/g, '');
 /**
  * Runs the validators of some paths on a copy of the proposed tree; see `ValidationService.checkTree`. The whole tree
  * decides. A user who may read only a part gets the messages of a second run, which sees only that part, unless they are
- * caused by a file that was emptied for it.
+ * caused by a file that was emptied for it, or may quote a key.
  * @throws HekafsError HEKAFS_REFUSED if the tree cannot be copied; as the host.
  */
 export const validateProposedTree = async (
@@ -188,9 +196,12 @@ export const validateProposedTree = async (
 	const messages = new Map(repeated?.results.map(each => [identify(each), each.message]));
 	return results.map(each => {
 		if (each.message === null) return each;
-		const message = messages.get(identify(each)) ?? WITHHELD;
-		const isMisleading = repeated?.hasEmptied === true && omitNumbers(message) !== omitNumbers(each.message);
-		return {...each, message: isMisleading ? WITHHELD : message};
+		const message = messages.get(identify(each));
+		const isShown =
+			typeof message === 'string' &&
+			!(repeated!.hasEmptied && omitNumbers(message) !== omitNumbers(each.message)) &&
+			!(repeated!.hasPem && mayQuotePem(message));
+		return {...each, message: isShown ? message : `${WITHHELD}; root can run the same command`};
 	});
 };
 

@@ -4,6 +4,7 @@
  */
 import {type ControlBody, type OperationPath} from '../../cluster/api/control-endpoints.ts';
 import {type HookReport} from '../../cluster/hook-reports.ts';
+import {mayQuotePem} from '../../deploy/plan/private-keys.ts';
 import {WITHHELD} from '../../deploy/plan/validate-proposal.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
@@ -78,15 +79,21 @@ const watchesOnly = (grant: Grant, patterns: readonly string[] = []): boolean =>
 	return patterns.length > 0 && patterns.every(pattern => prefixes.some(each => pattern.startsWith(each)));
 };
 
+/** The files in a grant's directories that its holder may not read. `pem`: each satisfies `isOnlyPem`. */
+export type UnreadableFiles = 'none' | 'pem' | 'any';
+
+const mayQuote = (message: string, files: UnreadableFiles): boolean =>
+	files === 'any' || (files === 'pem' && mayQuotePem(message));
+
 /**
  * Removes from a line of a response what concerns other directories or private files.
- * @param hasUnreadable Returns whether the grant's directories have a file that the holder may not read.
+ * @param findUnreadable Is called only for the output of a hook.
  */
 export const confineLine = (
 	{grant}: HolderScope,
 	path: OperationPath,
 	line: string,
-	hasUnreadable: () => boolean,
+	findUnreadable: () => UnreadableFiles,
 ): string => {
 	// Casts: only root can serve the control socket.
 	if (path === '/v1/hook-results') {
@@ -95,8 +102,14 @@ export const confineLine = (
 		// With `unknown`, no plugin has run.
 		const isShown =
 			problem === null ||
-			((isOwnFollower || watchesOnly(grant, patterns)) && (result === 'unknown' || !hasUnreadable()));
-		return JSON.stringify({node, hook, result, problem: isShown ? problem : WITHHELD} satisfies HookReport);
+			((isOwnFollower || watchesOnly(grant, patterns)) &&
+				(result === 'unknown' || !mayQuote(problem, findUnreadable())));
+		return JSON.stringify({
+			node,
+			hook,
+			result,
+			problem: isShown ? problem : `${WITHHELD}; see the log of that node`,
+		} satisfies HookReport);
 	}
 	if (path !== '/v1/log' && path !== '/v1/history' && path !== '/v1/version') return line;
 	// A node's counter also counts the changes in other directories.

@@ -556,9 +556,23 @@ test('a new file that is a copy of a private one in another directory needs a de
 	const {sh, hfs} = await start(t);
 	sh('mkdir mnt/other; echo hunter2 | tee src/new >mnt/other/db; chmod 600 mnt/other/db');
 	for (const command of [APPLY, 'apply --file src/new p/new --yes --owner'])
-		t.regex(await hfs(command, 6), /not declared:\n {2}p\/new, a copy of other\/db\n/);
+		t.regex(
+			await hfs(command, 6),
+			/not declared:\n {2}p\/new has the content of the private file other\/db\n/,
+		);
 	sh('echo hunter3 >src/new');
 	await hfs(APPLY, 0);
+});
+
+test('a file from a private directory gets no further readers, also on its own', async t => {
+	const {sh, hfs} = await start(t);
+	sh('mkdir -p a/old; chmod 700 a/old; echo text >a/old/f; tar -C a/old -cf old.tar .');
+	for (const source of ['--file a/old/f p/f --perms', 'a/old p'])
+		t.regex(
+			await hfs(`apply ${source} --dry-run`, 6),
+			/more users could read p\/f .* private directory \S+\/a\/old /,
+		);
+	t.regex(await hfs('apply old.tar p --perms --dry-run', 6), /private directory at the top of the source/);
 });
 
 test('the digest of a private file is not the hash of its content', async t => {

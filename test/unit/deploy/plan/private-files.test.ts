@@ -9,7 +9,7 @@ import {type CopyFlags} from '../../../../src/deploy/plan/apply-plan.ts';
 import {scanTarget} from '../../../../src/deploy/plan/apply-scan.ts';
 import {recognizeSecret} from '../../../../src/deploy/plan/credentials.ts';
 import {planFiles} from '../../../../src/deploy/plan/file-plan.ts';
-import {listPrivateAncestors} from '../../../../src/deploy/plan/import-guard.ts';
+import {listGuards} from '../../../../src/deploy/plan/import-guard.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
 import {type HekafsError} from '../../../../src/system/errors.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
@@ -21,7 +21,7 @@ const {signal} = new AbortController();
 const UNDECLARED = {code: 'HEKAFS_REFUSED', message: /^every user could read these credentials/} as const;
 
 const recognize = (name: string, content: Buffer | string = 'text\n') =>
-	recognizeSecret(assumeBytePath(`d/${name}`), Buffer.from(content));
+	recognizeSecret(assumeBytePath(`d/${name}`), Buffer.from(content))?.kind;
 
 /** Plans to write one file, and returns each change as `PATH MODE UID`. */
 const planFile = async (cwd: string, name: string, flags: CopyFlags = {}, isConfined = false) => {
@@ -40,11 +40,18 @@ const planFile = async (cwd: string, name: string, flags: CopyFlags = {}, isConf
 
 test('recognizes a credential by its name', t => {
 	const names =
-		'.env prod.ENV .env.local htpasswd .htpasswd a.key a.p12 .pgpass password db_password.txt token.json secrets.yaml privatekey';
+		'.env prod.ENV .env.local htpasswd .htpasswd a.key a.p12 .pgpass password db_password.txt token.json secrets.yaml privatekey example.com.env dist-server.env app.env.bak api_key dbPassword';
 	for (const name of names.split(' ')) t.is(recognize(name), 'credential', name);
 	const others =
 		'example.env .env.example secrets.sample.yaml environment a.pem publickey reset-password.html tokenizer.json keys.conf';
 	for (const name of others.split(' ')) t.is(recognize(name), undefined, name);
+	for (const [name, content] of [
+		['a.env', ''],
+		['common-password', '# PAM\npassword required pam_unix.so\n'],
+		['root.key', '. IN DNSKEY 257 3 8 AwEA'],
+		['apt.key', '-----BEGIN PGP PUBLIC KEY BLOCK-----\n'],
+	] as const)
+		t.is(recognize(name, content), undefined, name);
 });
 
 test('recognizes a credential by its format', t => {
@@ -59,7 +66,8 @@ test('recognizes a credential by its format', t => {
 		generateKeyPairSync('ed25519').privateKey.export({format: 'der', type: 'pkcs8'}),
 		`[Interface]\r\nPrivateKey = ${'a'.repeat(43)}=\r\n`,
 		'# Users\nadmin:$apr1$salt$hash\n',
-		'{"access_token": "abc"}',
+		'{"access_token": "ya29.a0Af"}',
+		'{"auths": {"r": {"auth": "dTpwYXNz"}}}',
 		'{"db": {\n\t"Password" : "abc"}}',
 	];
 	for (const [i, content] of credentials.entries()) t.is(recognize('f', content), 'credential', String(i));
@@ -68,6 +76,8 @@ test('recognizes a credential by its format', t => {
 		rsa.publicKey.export({format: 'der', type: 'pkcs1'}),
 		`[Peer]\nPublicKey = ${'a'.repeat(43)}=\n`,
 		'0 * * * * root true\n',
+		'{"registry-auth-token": "^5.0.0", "imagePullSecret": "regcred", "auth": "oauth2"}',
+		'{"password": "Password", "forgot_password": "Forgot your password?", "token": "Schlüssel"}',
 		'{"password": "", "token": "${TOKEN}", "secret": "/run/secret", "max_tokens": "1"}',
 	];
 	for (const [i, content] of others.entries()) t.is(recognize('f', content), undefined, String(i));
@@ -219,7 +229,26 @@ test('a rule publishes moved content only with --widen, and a copy needs a rule'
 	});
 	t.true((await plan(cwd, {widen: true})).includes('make p/new 644'));
 	execFileSync('sh', ['-c', 'rm src/.hekafs-access; cp src/new src/db'], {cwd});
-	await t.throwsAsync(plan(cwd, {}), {message: /:\n {2}p\/new, a copy of p\/db$/});
+	await t.throwsAsync(plan(cwd, {}), {message: /:\n {2}p\/new has the content of the private file p\/db$/});
+});
+
+test('a removed file whose rule stays may have been renamed, so new files need a rule', async t => {
+	const cwd = prepare(t, `${PRIVATE_FILE}; echo rotated >src/new; echo 'db 0600' >src/.hekafs-access`);
+	const options = {exclude: ['.hekafs-access']};
+	await t.throwsAsync(plan(cwd, {delete: true}, options), {
+		message: /p\/new has no rule, while the rule of the removed p\/db/,
+	});
+	t.deepEqual(selectModes(await plan(cwd, {}, options)), ['make p/new 644']);
+	rmSync(join(cwd, 'src/.hekafs-access'));
+	t.deepEqual(selectModes(await plan(cwd, {delete: true})), ['make p/new 644']);
+});
+
+test('a key or credential that every user can read keeps its mode when it moves', async t => {
+	const cwd = prepare(
+		t,
+		String.raw`printf -- '-----BEGIN PRIVATE KEY-----\nA\n' | tee src/b >root/p/a; echo A=1 | tee src/b.env >root/p/a.env`,
+	);
+	t.deepEqual(selectModes(await plan(cwd, {delete: true})), ['make p/b 644', 'make p/b.env 644']);
 });
 
 test('an import from a private directory gives its files no further readers', async t => {
@@ -242,10 +271,11 @@ test('a private directory above an import counts, unless it is a temporary one',
 		t,
 		'chmod 755 .; mkdir -p private/a/src tmp/a/src; chmod 700 private tmp/a; chmod 1777 tmp',
 	);
-	const list = (source: string): string[] =>
-		listPrivateAncestors(join(cwd, source)).flatMap(({name}) =>
+	const list = (source: string, isImport = true): string[] =>
+		listGuards(join(cwd, source), isImport).flatMap(({name}) =>
 			name.startsWith(cwd) ? [name.slice(cwd.length)] : [],
 		);
 	t.deepEqual(list('private/a/src'), ['/private']);
 	t.deepEqual(list('tmp/a/src'), []);
+	t.deepEqual([list('private/a/src', false), list('private', false)], [[], ['/private']]);
 });

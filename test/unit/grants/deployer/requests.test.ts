@@ -2,7 +2,7 @@
 import test from 'ava';
 import * as fc from 'fast-check';
 import {CONTROL_ENDPOINTS, type OperationPath} from '../../../../src/cluster/api/control-endpoints.ts';
-import {confineLine, confineRequest} from '../../../../src/grants/deployer/requests.ts';
+import {confineLine, confineRequest, type UnreadableFiles} from '../../../../src/grants/deployer/requests.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 import {confineLogLine, logLineToJson} from '../../../../src/store/journal/log.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
@@ -46,17 +46,19 @@ test('only --read lets a holder select a private version', t => {
 });
 
 test('a holder sees the output only of hooks that watch nothing but files that it may read', t => {
-	const isShown = (fields: object, hasUnreadable = false): boolean => {
+	const isShown = (fields: object, unreadable: UnreadableFiles = 'none'): boolean => {
 		const report = {node: NODE_A, hook: 'h', result: 'failed', problem: 'OUTPUT', ...fields};
-		const line = confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report), () => hasUnreadable);
+		const line = confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report), () => unreadable);
 		t.deepEqual(Object.keys(JSON.parse(line) as object), ['node', 'hook', 'result', 'problem']);
 		return line.includes('OUTPUT');
 	};
 	t.true(isShown({patterns: ['t/app/**', 'shared/*.conf']}));
 	t.true(isShown({patterns: ['**'], directories: ['t/app/web']}));
-	t.false(isShown({patterns: ['t/app/**']}, true));
-	t.false(isShown({patterns: ['**'], directories: ['t/app/web']}, true));
-	t.true(isShown({result: 'unknown', directories: ['t/app/web']}, true));
+	t.false(isShown({patterns: ['t/app/**']}, 'any'));
+	t.true(isShown({patterns: ['t/app/**']}, 'pem'));
+	t.false(isShown({patterns: ['t/app/**'], problem: 'OUTPUT MIGHAgEAMBMGByqGSM49'}, 'pem'));
+	t.false(isShown({patterns: ['**'], directories: ['t/app/web']}, 'any'));
+	t.true(isShown({result: 'unknown', directories: ['t/app/web']}, 'any'));
 	t.false(isShown({patterns: ['**'], directories: ['t/app', 'db']}));
 	for (const patterns of [undefined, [], ['t/app/**', 'db/f'], ['t/*/f'], ['**'], ['t/app*/f']])
 		t.false(isShown({patterns}), String(patterns));
