@@ -17,7 +17,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/cli/doctor/':
 		'commands/doctor commands/support-bundle membership/odd-members membership/replaced security/ports cluster/btrfs',
 	'src/cli/files/':
-		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge cluster/apply cluster/undo cluster/backup cluster/deployer crash/commit',
+		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge cluster/apply cluster/undo cluster/backup cluster/deployer crash/commit grants/secrets',
 	'src/cli/inspect/':
 		'commands/doctor commands/support-bundle cluster/locks cluster/single-server daemon/lifecycle',
 	'src/cli/lock/': 'daemon/lock cluster/locks',
@@ -32,14 +32,14 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
 	'src/deploy/': 'daemon/hooks daemon/validator daemon/apply cluster/apply cluster/hooks',
 	'src/deploy/plan/':
-		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history cluster/apply cluster/undo cluster/backup',
+		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history cluster/apply cluster/undo cluster/backup grants/secrets',
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
 	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
 	'src/gluster/':
 		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost-server membership/mixed-versions membership/old-epochs',
 	'src/grants/': 'grants/',
 	'src/system/util/etckeeper.ts': 'grants/follower',
-	'src/grants/deployer/': 'cluster/deployer',
+	'src/grants/deployer/': 'cluster/deployer grants/secrets',
 	'src/heal/': `${CHANGES_OF_SET} cluster/markers cluster/cut-link cluster/lost-server cluster/fault-schedules cluster/no-quorum cluster/single-server checker/`,
 	'src/heal/reconfigure/': `${CHANGES_OF_SET} membership/retire-unhealed membership/new-server membership/idle-nodes repair/rebuild`,
 	'src/membership/': `${CHANGES_OF_SET} cluster/markers cluster/odd-clusters cluster/no-quorum`,
@@ -65,7 +65,8 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/repair/split-brain/': 'repair/split-brain repair/absent-server recovery/power-cut',
 	'src/store/': `${READS} cluster/undo daemon/journal cluster/watchers repair/resurrected-files`,
 	'src/store/backup/': 'daemon/backup cluster/backup recovery/recover.',
-	'src/store/history/': 'daemon/history daemon/undo cluster/undo repair/purge repair/reverted-write migrate/',
+	'src/store/history/':
+		'daemon/history daemon/undo cluster/undo repair/purge repair/reverted-write migrate/ grants/secrets',
 	'src/store/lease/': `${READS} checker/`,
 	'src/store/batch/': 'cluster/request-budgets',
 	'src/store/mirror/': `${READS} cluster/no-quorum cluster/own-writes cluster/quota overlay/mirror fuse/hung-follower membership/new-node`,
