@@ -30,7 +30,16 @@ nativeTest(NEEDS, 'no request under a grant reveals or changes anything outside 
 	await host.shell('cat >/run/hook && install -D /run/hook /etc/hekafs.d/hooks.d/reload', [], {input: hook});
 	await cluster.daemon(host).waitForOutput(/hook reload loaded/);
 	await createGrant(host, 'HIDDEN', '--deploy', 'HIDDEN');
-	const holder = await createGrant(host, 'tenant', '--deploy', 't/in', '--read', `${ROOT}/top/`);
+	const holder = await createGrant(
+		host,
+		'tenant',
+		'--deploy',
+		't/in',
+		'--read',
+		't/in',
+		'--read',
+		`${ROOT}/top/`,
+	);
 	for (const seed of bySize({small: [1], full: [1, 2, 3]})) {
 		const argv = [process.execPath, HOLDER, String(seed), String(bySize({small: 60, full: 600}))];
 		const {exitCode, stdout, stderr} = await host.exec(argv, {...holder, timeoutMs: 600_000});

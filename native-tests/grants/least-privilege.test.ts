@@ -236,7 +236,7 @@ nativeTest(
 		await site.waitUntilLive();
 		checkStates(t, watcher, site.committed);
 		t.true(nginx.running(), nginx.output());
-		t.regex(await runHfsConfig(kept, 'grant', 'list'), /^web +active +nginx +- +- +now, h4 /m);
+		t.regex(await runHfsConfig(kept, 'grant', 'list'), /^web +active +nginx( +-){4} +now, h4 /m);
 		t.regex(
 			await runHfsConfig(added, 'log'),
 			/-- redeem grant web by h4 [^]* grant:ci \(nobody@h5\) apply nginx/,

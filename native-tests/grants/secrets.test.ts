@@ -307,8 +307,7 @@ class Trial {
 		if (!isRead(action))
 			this.#requireAbsent(markers, text.replaceAll(/QUOTE[^"\n]*/g, ''), `a plan of ${actor}`);
 		const gotSecret = markers.some(marker => text.includes(marker));
-		// The audit log does not record what a plugin has quoted.
-		if (actor !== 'root') this.#commands.push({step, startMs, endMs, gotSecret: gotSecret && isRead(action)});
+		if (actor !== 'root') this.#commands.push({step, startMs, endMs, gotSecret});
 
 		const reason = Object.entries(REFUSALS).find(([, pattern]) => pattern.test(text))?.[0];
 		if (exitCode === 0) this.#count(`${actor} deployed`, id !== undefined);

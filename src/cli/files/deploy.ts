@@ -27,6 +27,7 @@ import {findUnretained} from '../../deploy/plan/limits.ts';
 import {prepareRollback} from '../../deploy/plan/undo-plan.ts';
 import {requireAccepted} from '../../deploy/plan/validate-proposal.ts';
 import {createPlanHost} from './plan-host.ts';
+import {recordQuotes} from './private-content.ts';
 
 export interface DeployFlags {
 	readonly message?: string;
@@ -179,6 +180,10 @@ export const waitForHooks = async (
 				`${[nameNode(each.node), each.hook, text, each.problem].filter(Boolean).join(': ')}\n`,
 			);
 		});
+		await recordQuotes(
+			context,
+			hooks.map(({problem}) => problem),
+		);
 		return {hooks};
 	} catch (error) {
 		return {hooks, problem: describeCauses(error)};

@@ -46,18 +46,18 @@ interface EditFlags extends DeployFlags, PlanFlags {
 interface EditBase {
 	readonly current: TreeScan;
 	readonly contents: ReadonlyMap<BytePath, Buffer>;
-	readonly privatePaths: ReadonlySet<BytePath>;
+	readonly privatePaths: readonly BytePath[];
 }
 
 const readBase = async (root: string, paths: readonly BytePath[], signal: AbortSignal): Promise<EditBase> => {
 	const [current, contents] = [new Map<BytePath, ScannedFile>(), new Map<BytePath, Buffer>()];
-	const privatePaths = new Set<BytePath>();
+	const privatePaths: BytePath[] = [];
 	for (const path of paths) {
 		for (const entry of await scanTarget(root, path, signal)) current.set(...entry);
 		if ((current.get(path)?.kind ?? 'file') !== 'file') throw wrongTypeError(path, 'regular file');
 		const file = current.has(path) ? readPresentFile(root, path) : undefined;
 		contents.set(path, file?.content ?? Buffer.alloc(0));
-		if (file?.isPrivate === true) privatePaths.add(path);
+		if (file?.isPrivate === true) privatePaths.push(path);
 	}
 	return {current, contents, privatePaths};
 };
@@ -134,11 +134,9 @@ const edit = async (
 		throw new HekafsError('HEKAFS_REFUSED', 'the files are in different directories of the grant', {
 			remedy: 'Edit the files of one directory at a time.',
 		});
-	let released: ReadonlySet<BytePath> = new Set();
 	const readForEditor = async (): Promise<EditBase> => {
 		const present = await readBase(root, paths, signal);
-		await releasePrivateContent(context, 'edit', [...present.privatePaths.difference(released)]);
-		released = released.union(present.privatePaths);
+		await releasePrivateContent(context, 'edit', present.privatePaths);
 		return present;
 	};
 	let base = await readForEditor();

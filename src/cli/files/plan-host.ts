@@ -8,7 +8,7 @@ import {type CommandContext, fetchLines, runOperation} from '../context.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {conflictError} from './commit.ts';
 import {parseLogLine} from './log.ts';
-import {mayReadPrivate} from './private-content.ts';
+import {mayReadPrivate, recordQuotes} from './private-content.ts';
 import {proveTree} from './snapshot.ts';
 
 /** The casts are safe, because only root can serve the control socket. */
@@ -28,7 +28,16 @@ export const createPlanHost = (context: CommandContext, report: StatusReport): P
 		return lines.map(parseLogLine);
 	},
 	listPeerValidators: async () => (await fetchLines(context, '/v1/peer-validators', {})) as PeerValidator[],
-	validateTree: async request => (await fetchLines(context, '/v1/validate-tree', request)) as PathResult[],
+	async validateTree(request) {
+		const results = (await fetchLines(context, '/v1/validate-tree', request)) as PathResult[];
+		// A holder gets only the messages of an isolated run.
+		if (request.isIsolated === true)
+			await recordQuotes(
+				context,
+				results.map(({message}) => message),
+			);
+		return results;
+	},
 	lookUpAccounts: async accounts => (await fetchLines(context, '/v1/accounts', {accounts})) as NodeAccounts[],
 	explainConflict: async (...details) => conflictError(context, ...details),
 });

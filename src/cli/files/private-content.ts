@@ -1,7 +1,9 @@
 /** The rule for every command that gives a file's content to the holder of a grant. */
+import {findPrivateFiles, readPresentFile} from '../../deploy/plan/present-file.ts';
 import {isGranted} from '../../grants/grant.ts';
 import {displayPath} from '../../store/journal/log.ts';
 import {HekafsError} from '../../system/errors.ts';
+import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type CommandContext, runOperation} from '../context.ts';
 import {identifyAuthor} from './author.ts';
@@ -24,8 +26,11 @@ export const requireMayReadPrivate = (context: CommandContext, path: BytePath): 
 	);
 };
 
+/** The files that are in the audit log for this command. A process runs only one. */
+const recorded = new Set<BytePath>();
+
 /**
- * Call it once per command, before private content is printed or sent. For a holder, it adds an entry to the audit log.
+ * Call it before private content is printed or sent. For a holder, it adds one entry to the audit log.
  * @param verb The command.
  * @param paths The private files; may be empty.
  * @throws HekafsError as `requireMayReadPrivate` and `runOperation`.
@@ -35,13 +40,35 @@ export const releasePrivateContent = async (
 	verb: string,
 	paths: readonly BytePath[],
 ): Promise<void> => {
-	if (context.holder === undefined || paths.length === 0) return;
-	for (const path of paths) requireMayReadPrivate(context, path);
+	const added = [...new Set(paths).difference(recorded)];
+	if (context.holder === undefined || added.length === 0) return;
+	for (const path of added) requireMayReadPrivate(context, path);
 	const {author} = identifyAuthor(context);
-	await runOperation(context, '/v1/record-read', {
-		author,
-		verb,
-		paths: [...new Set(paths)],
-		pid: process.pid,
-	});
+	await runOperation(context, '/v1/record-read', {author, verb, paths: added, pid: process.pid});
+	for (const path of added) recorded.add(path);
+};
+
+/** Shorter words occur in any text. */
+const QUOTED_WORD = /\w{6,}/g;
+
+/**
+ * Adds an entry to the audit log if the messages of plugins have a word of a private file that a holder may read.
+ * @throws HekafsError as `runOperation`.
+ */
+export const recordQuotes = async (
+	context: CommandContext,
+	messages: ReadonlyArray<string | null>,
+): Promise<void> => {
+	const [{holder}, words] = [context, [...new Set(messages.join(' ').match(QUOTED_WORD))]];
+	if (holder === undefined || words.length === 0) return;
+	const {mountpoint, grant} = holder;
+	// Another writer may be removing files.
+	const files = grant.read.flatMap(
+		top => ignoreSystemError(() => [...findPrivateFiles(mountpoint, top)]) ?? top,
+	);
+	const isQuoted = (path: BytePath): boolean => {
+		const content = ignoreSystemError(() => readPresentFile(mountpoint, path).content);
+		return words.some(word => content?.includes(word) ?? true);
+	};
+	await releasePrivateContent(context, 'quote', files.filter(isQuoted));
 };

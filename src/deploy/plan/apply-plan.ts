@@ -176,7 +176,8 @@ const proposeEntries = async (
 		proposed: withoutIdentity(access.assigned),
 		digested: withoutIdentity(digested),
 		widened: access.widened,
-		guards: [...ownTop, ...(source.guards ?? [])],
+		// A directory above the mount point protects the copies too.
+		guards: [...ownTop, ...(source.guards ?? []).filter(({name}) => !root.startsWith(`${name}/`))],
 		ruleWarnings: warnings,
 		fileWarnings: access.warnings,
 		accounts: selectComparable(rules.flatMap(({origin, accounts}) => (origin === 'shared' ? [] : accounts))),
