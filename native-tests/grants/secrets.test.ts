@@ -106,7 +106,7 @@ const REFUSALS = {
 };
 /** Random steps also name what does not exist, or make other mistakes. */
 const MISTAKES = [
-	/no history of|earlier version|is not in the history|the log has no change/,
+	/no history of|earlier version|is not in the history|the log has no change|exists neither now nor at that time/,
 	/changed since \w{12}\.|it conflicts with a later change|set its former owner and mode by hand/,
 	/would give group or others more access|would show files in \S+ to more users|: the owner \d+:\d+/,
 ];
