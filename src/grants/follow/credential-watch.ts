@@ -7,12 +7,13 @@
 import {statSync} from 'node:fs';
 import {describeErrorInline, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
+import {times} from '../../system/times.ts';
 import {type Credential, loadCredential} from '../credential.ts';
 
 /** After a revocation, the files stay this long for a replacement that is being written, or that may yet be accepted. */
-export const REPLACEMENT_WAIT_MS = 60_000;
-/** While `current` works, a replacement that has failed is tried again at this interval. */
-const RETRY_MS = 15_000;
+export const REPLACEMENT_WAIT_MS = 2 * times.fallbackMs;
+/** While `current` works, a replacement that has failed is tried again several times within that wait. */
+const RETRY_MS = REPLACEMENT_WAIT_MS / 4;
 
 const isRegularFile = (file: string): boolean => ignoreSystemError(() => statSync(file).isFile()) === true;
 

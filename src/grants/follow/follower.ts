@@ -25,8 +25,6 @@ const SILENCE_MS = 6 * times.followerHeartbeatMs;
 /** Nobody waits for the report of a new release, so it must not compete with the batches of other followers. */
 const REPORT_DELAY_MS = 2000;
 const ANSWER_POLL_MS = 100;
-/** inotify(7) would have to watch every link on the way to the file. */
-const CREDENTIAL_POLL_MS = 1000;
 
 export interface FollowOptions {
 	readonly credentials: CredentialWatch;
@@ -225,7 +223,8 @@ export class Follower {
 		this.#session = session;
 		const ending = new AbortController();
 		const unlink = abortWith(signal, ending);
-		const atLeastEveryMs = credentials.file === undefined ? Infinity : CREDENTIAL_POLL_MS;
+		// inotify(7) would have to watch every link on the way to the file.
+		const atLeastEveryMs = credentials.file === undefined ? Infinity : times.tickMs;
 		const checks = tasks.run('read the credential', {atLeastEveryMs}, async () => {
 			if (await this.#shouldSwitch(ending.signal)) ending.abort(new SwitchRequest());
 		});
