@@ -43,6 +43,7 @@ const log = async (
 		memberLogs: [],
 		readLog: reads,
 		journal: {log: async () => Promise.resolve([]), follow: () => () => undefined},
+		// The cast is safe: `log` uses only these parts.
 	} as unknown as ControlOptions);
 	await control.log(CONTROL_ENDPOINTS['/v1/log'].request.parse({reads: true, ...query}), {
 		signal,
