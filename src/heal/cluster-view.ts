@@ -13,6 +13,8 @@ export interface ReportedSet {
 	readonly healthy: boolean;
 	/** The servers to which that node is connected. */
 	readonly connected?: readonly NodeUuid[];
+	/** Whether that node refuses writes because too few of those servers are known to be healed. */
+	readonly lacksHealedQuorum?: boolean;
 }
 
 export interface ClusterView {
@@ -53,12 +55,17 @@ export interface ClusterView {
 /** Extracts the server sets from status reports. */
 export const collectReportedSets = (
 	reports: ReadonlyArray<
-		Pick<StatusReport, 'node' | 'set' | 'health'> & Partial<Pick<StatusReport, 'servers'>>
+		Pick<StatusReport, 'node' | 'set' | 'health'> & Partial<Pick<StatusReport, 'servers' | 'reasons'>>
 	>,
 ): readonly ReportedSet[] =>
-	reports.flatMap(({node, set, health, servers = []}) => {
+	reports.flatMap(({node, set, health, servers = [], reasons = []}) => {
 		const connected = servers.filter(({up}) => up).map(({uuid}) => uuid);
-		return set === null ? [] : [{node: node.uuid, set, healthy: health === 'healthy', connected}];
+		const lacksHealedQuorum = reasons.some(
+			({code}) => code === 'no-healed-quorum' || code === 'server-needed',
+		);
+		return set === null
+			? []
+			: [{node: node.uuid, set, healthy: health === 'healthy', connected, lacksHealedQuorum}];
 	});
 
 /** Whether at least one server of `set` reports that set, and all that do are healthy. */

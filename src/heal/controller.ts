@@ -462,6 +462,7 @@ export class Controller {
 		this.#trackServers();
 		this.quorum.observe(this.#heals.current);
 		this.links.observe(clusterView().sets);
+		this.quorum.observeDoubts(this.links.state.cuts.length > 0, clusterView().sets);
 		const wasAgreed = this.#decision.verdict === 'agreed';
 		this.#decision = decideGate(this.#observeState());
 		const {gate} = node.ports;

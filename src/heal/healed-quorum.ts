@@ -9,6 +9,7 @@ import {
 	type ReplicaStatus,
 } from '../membership/replica-status.ts';
 import {computeSetId, hasQuorum} from '../membership/server-set.ts';
+import {type ReportedSet} from './cluster-view.ts';
 import {type ControllerState} from './controller-state.ts';
 import {isClean} from './heal-counter.ts';
 import {type HealSummary} from './ports.ts';
@@ -27,6 +28,9 @@ const isPartialQuorum = ({set, up}: Connections): boolean =>
 /**
  * A brick counts as healed from the last count of zero heals until it is disconnected, so a failure in a healed cluster
  * needs no request. After each change of the connected bricks, the node polls their servers until these are in sync.
+ *
+ * That count holds only while all writers use the same bricks. The node therefore discards it, and waits for the proof
+ * of a poll, after a cut, and when a connected server begins to report that it has no healed quorum.
  */
 export class HealedQuorum {
 	/** This node's part as a config server. */
@@ -38,6 +42,8 @@ export class HealedQuorum {
 	/** The connected servers that the last poll has shown to lack changes. */
 	#blamed: ReadonlySet<NodeUuid> = new Set();
 	#isSettled = false;
+	/** The last arguments of `observeDoubts`. */
+	#doubts: {readonly isCut: boolean; readonly servers: readonly NodeUuid[]} = {isCut: false, servers: []};
 	/** The highest term in the last answers. */
 	#term = 0;
 	/** The last answers, and when they or the connections last changed. */
@@ -136,6 +142,22 @@ export class HealedQuorum {
 		if (isClean(heals)) this.#healed = up;
 		// A count does not show which brick has missed a change.
 		else if (heals.pending + heals.splitBrain > 0 && this.#healed.size === up.size) this.#healed = new Set();
+	}
+
+	/**
+	 * Takes in the signs that another node may have written without a connected brick. Call after `observe`.
+	 * @param isCut Whether another server uses a brick that this node lacks. Reads rely on the count until the cut ends.
+	 */
+	observeDoubts(isCut: boolean, reports: readonly ReportedSet[]): void {
+		const previous = this.#doubts;
+		const servers = reports
+			.filter(({node, lacksHealedQuorum}) => lacksHealedQuorum === true && this.#connections?.up.has(node))
+			.map(({node}) => node);
+		this.#doubts = {isCut, servers};
+		const hasCutEnded = previous.isCut && !isCut;
+		if (!hasCutEnded && servers.every(uuid => previous.servers.includes(uuid))) return;
+		this.#healed = new Set();
+		this.#isSettled = false;
 	}
 
 	/** Soon polls the connected servers and runs this server's part, unless all is settled. */

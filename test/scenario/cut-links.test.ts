@@ -178,3 +178,43 @@ test('a server that has withdrawn for a cut returns if the quorum needs it', asy
 	await run.advance(2 * NOTICE_MS);
 	t.deepEqual(listWriters(run), [2, 3, 4]);
 });
+
+/**
+ * Cuts h1 from h2, as under heavy load: h2 gets no answers, and so writes without h1. Then h2 may withdraw, but the heal
+ * of h1 does not start, and the requests of h1 get no answer.
+ * @param unanswered The kinds of those requests.
+ */
+const writePastCut = async (unanswered: readonly string[]): Promise<SimulatedRun> => {
+	const run = await start(3);
+	const {cluster} = run;
+	const loseRequests = (ofH2: readonly string[]): void => {
+		const lost = [['withdrawal', ...unanswered], ofH2];
+		cluster.deliveryOf = ({machine}, _to, {kind}) =>
+			lost[machine.number - 1]?.includes(kind) === true ? 'lost' : 'delivered';
+	};
+	loseRequests(['links', 'withdrawal']);
+	void cluster.daemon(3).node.ports.bricks.stopSelfHeal();
+	cluster.daemon(3).node.ports.bricks.startSelfHeal = async () => Promise.resolve();
+	cluster.partition(1, 2);
+	await run.advance(times.witnessWaitMs + NOTICE_MS);
+	loseRequests([]);
+	await run.advance(times.fallbackMs, () => listWithdrawn(run).includes(2));
+	return run;
+};
+
+test('a node that was cut from a server does not write after its withdrawal until the others are proved healed', async t => {
+	const run = await writePastCut(['replica']);
+	const {gate, loop} = run.cluster.daemon(1);
+	const states = new Set<string>();
+	await run.advance(NOTICE_MS, () => !states.add(gate.state));
+	t.false(states.has('open'));
+	t.is(loop.decision.reasons[0]!.code, 'no-healed-quorum');
+	t.deepEqual(listWriters(run), []);
+});
+
+test('a node that has not noticed a cut stops writing once a server reports no healed quorum', async t => {
+	const run = await writePastCut(['replica', 'links']);
+	await run.advance(NOTICE_MS);
+	t.deepEqual(listWithdrawn(run), [2]);
+	t.deepEqual(listWriters(run), []);
+});
