@@ -9,7 +9,7 @@ import {formatSummary} from './summary.ts';
 const SEED = 13;
 /**
  * The small run ends as soon as each of its faults has taken effect. repair/scrub.test.ts covers damaged replicas at
- * every size, and cluster/differential.test.ts a partial partition.
+ * every size, cluster/lost-calls.test.ts stalled brick threads, and cluster/differential.test.ts a partial partition.
  */
 const SIZE = bySize({
 	small: {

@@ -12,6 +12,7 @@ import {becomesTrue, createControlFile, servesFrom} from './client-control.ts';
 import {damageReplica} from './damaged-replica.ts';
 import {blocksWrites, dropsPackets, failsToWrite, receivesNothing} from './fault-effects.ts';
 import {parseLedger} from './ledger.ts';
+import {stallBrickThreads} from './stalled-threads.ts';
 import {CYCLE_MS, FILES, readClockUs} from './workload.ts';
 
 /** A writer withdraws its announcement about 200 ms after its last change, so it is still announced at this age. */
@@ -231,6 +232,7 @@ export const FAULTS: Readonly<Record<string, InjectFault>> = {
 	'SIGSTOP of an announced writer': whileAnnounced(stopDaemonLonger),
 	'SIGSTOP of a writing node': whileAnnounced(stopNode),
 	'SIGSTOP of a lease holder': stopLeaseHolder,
+	'stalled brick threads': stallBrickThreads,
 	'damaged replica': damageReplica,
 	'full disk': whileInjected(fill, async host => failsToWrite(host, /No space left/), 0),
 	'network partition': whileInjected(partition, receivesNothing, 0),

@@ -4,15 +4,18 @@ import {open, readdir, writeFile, stat} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate} from 'node:timers/promises';
 import {spawn} from 'node:child_process';
+import {once} from 'node:events';
 import {text} from 'node:stream/consumers';
 import {type ExecutionContext} from 'ava';
 import {openBacking, type Backing} from '../../src/system/backing/backing.ts';
 import {HekafsError} from '../../src/system/errors.ts';
+import {killBrick} from '../../src/gluster/brick.ts';
 import {abortConnects} from '../../src/gluster/client-sockets.ts';
 import {cleanStale} from '../../src/gluster/daemon.ts';
 import {mountGeneration, type ClientMount} from '../../src/gluster/client-mount.ts';
 import {MNT, umount2} from '../../src/system/posix/mount.ts';
 import {GlusterLab} from '../support/gluster/gluster-lab.ts';
+import {holdTruncationPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -272,3 +275,21 @@ nativeTest(
 		t.is(await output, 'ECONNRESET\n');
 	},
 );
+
+nativeTest(NEEDS, 'no brick starts while a thread of the killed one is left', async t => {
+	await using lab = await GlusterLab.create();
+	await lab.prepare(1);
+	const {pid} = await lab.start(1);
+	// The threads of a killed process stay until their tracer has waited for them.
+	const tracer = spawn('python3', [holdTruncationPath, String(pid)], {stdio: ['ignore', 'pipe', 'inherit']});
+	t.teardown(() => void tracer.kill('SIGKILL'));
+	await once(tracer.stdout, 'data');
+	await freeze(tracer.pid!);
+	await killBrick(lab.runDirectory(1));
+	await t.throwsAsync(lab.start(1), {
+		message: `the previous brick (process ${pid}) is still in a system call`,
+	});
+	tracer.kill('SIGCONT');
+	await once(tracer, 'exit');
+	t.not((await lab.start(1)).pid, pid);
+});

@@ -36,7 +36,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
 	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
 	'src/gluster/':
-		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost-server membership/mixed-versions membership/old-epochs',
+		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost- membership/mixed-versions membership/old-epochs',
 	'src/grants/': 'grants/',
 	'src/system/util/etckeeper.ts': 'grants/follower',
 	'src/grants/deployer/': 'cluster/deployer grants/secrets',

@@ -44,7 +44,7 @@ const SUITES: Readonly<Record<string, readonly string[]>> = {
 	'three servers under load': ['cluster/restart', 'cluster/lost-server'],
 	'three servers with small disks': ['repair/full-disk', 'repair/xattr-budget'],
 	'four nodes with small disks': ['cluster/nearly-full', 'cluster/bad-disk'],
-	'four nodes': ['cluster/frozen-node', 'security/revocation', 'recovery/recover'],
+	'four nodes': ['cluster/frozen-node', 'cluster/lost-calls', 'security/revocation', 'recovery/recover'],
 };
 
 /** These drop the machine's dentry cache, or need the next FUSE connection number. */

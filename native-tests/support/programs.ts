@@ -23,6 +23,7 @@ export const userPath = `${repositoryPath}/native-tests/support/clients/user.py`
 /** See native-tests/support/clients/agent.py. */
 export const agentPath = `${repositoryPath}/native-tests/support/clients/agent.py`;
 export const workloadPath = `${repositoryPath}/native-tests/support/clients/workload.py`;
+export const holdTruncationPath = `${repositoryPath}/native-tests/support/faults/hold-truncation.py`;
 /** See native-tests/support/faults/wrong-clock.c. */
 export const wrongClockSourcePath = `${repositoryPath}/native-tests/support/faults/wrong-clock.c`;
 

@@ -1,9 +1,11 @@
 /** Starts and stops the brick process (glusterfsd), and explains why it failed to start. */
 import {constants} from 'node:fs';
-import {access, mkdir} from 'node:fs/promises';
+import {access, mkdir, rm, writeFile} from 'node:fs/promises';
+import {join} from 'node:path';
 import {succeeds} from '../system/backing/files.ts';
 import {HekafsError, PortInUseError} from '../system/errors.ts';
 import {hasErrorCode} from '../system/posix/errno.ts';
+import {hasExited, readFileOrEmpty} from '../system/posix/process-status.ts';
 import {
 	describeListener,
 	listSocketDescriptors,
@@ -36,6 +38,9 @@ export interface BrickOptions {
 }
 
 const NAME = 'brick';
+
+/** Holds the PID and the start time of a brick that `killBrick` has killed. */
+const getKilledFile = (runDirectory: string): string => join(runDirectory, `${NAME}.killed`);
 
 const wrongDirectoryError = (
 	kind: Exclude<BrickCheck['kind'], 'ok'>,
@@ -118,6 +123,24 @@ const requireWritable = async (directory: string): Promise<void> => {
 };
 
 /**
+ * A thread that is blocked on the disk survives SIGKILL, and its call would take effect after those of a new brick
+ * (invariant P33). Its listening socket normally keeps a new brick from starting, but `killBrick` has shut that down.
+ */
+const requireKilledBrickExited = async (runDirectory: string): Promise<void> => {
+	const file = getKilledFile(runDirectory);
+	const [pid, startTicks] = readFileOrEmpty(file).split(' ');
+	if (startTicks !== undefined && !hasExited({pid: Number(pid), startTicks}))
+		throw new HekafsError(
+			'HEKAFS_BRICK_FAILED',
+			`the previous brick (process ${pid!}) is still in a system call`,
+			{
+				remedy: 'Check the disk and the kernel log. The brick starts once that call has returned.',
+			},
+		);
+	await rm(file, {force: true});
+};
+
+/**
  * Checks that a directory is a writable brick of this filesystem, without starting glusterfsd.
  * @throws The HekafsError with which `startBrick` would fail, or as `checkBrick`.
  */
@@ -139,6 +162,7 @@ export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	if (running !== undefined) return running;
 	// Stop the brick before replacing its volfile, so that the file always describes the running brick.
 	await stopDaemon(files);
+	await requireKilledBrickExited(o.runDirectory);
 	// If the directory is missing, let glusterfsd fail and report it.
 	if (await succeeds(access(o.directory))) {
 		await requireWritable(o.directory);
@@ -186,5 +210,9 @@ export const killBrick = async (runDirectory: string): Promise<void> => {
 	for (const isListener of [true, false])
 		for (const {state, inode} of sockets)
 			if ((state === 'listening') === isListener) shutDownSocket(brick.pid, inode);
-	await stopBrick(runDirectory, {termMs: 0});
+	try {
+		await writeFile(getKilledFile(runDirectory), `${brick.pid} ${brick.startTicks}`);
+	} finally {
+		await stopBrick(runDirectory, {termMs: 0});
+	}
 };

@@ -102,10 +102,10 @@ const transportOptions = ({identity}: TlsFiles, trusted: string): Translator['op
 const HEALTH_CHECK_INTERVAL_S = 30;
 
 /**
- * Requests from self-heal daemons have the lowest priority and get one thread by default. With GlusterFS 10.3 that
- * made healing slow and saturated all CPUs, so they may use all threads (GLUSTER.md G10).
+ * Makes a brick execute one call at a time, in the order of arrival (invariant P33, ADR-0112). protocol/server has one
+ * queue and one worker for each event thread. The graph must therefore not contain performance/io-threads either.
  */
-const IO_THREADS = {'thread-count': 16, 'least-prio-threads': 16};
+const SERIAL_CALLS = {'event-threads': 1};
 
 /** How often features/changelog starts a new file. hekafsd removes the old ones (src/gluster/brick-directory.ts). */
 const CHANGELOG_ROLLOVER_S = 3600;
@@ -171,10 +171,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			},
 			subvolumes: ['posix'],
 		},
-		// Directly above the translators that can block on the disk. In-memory translators such as locks need no thread
-		// switch (docs/design/GLUSTER.md).
-		{name: 'iot', type: 'performance/io-threads', options: IO_THREADS, subvolumes: ['durable']},
-		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['iot']},
+		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['durable']},
 		{name: 'locks', type: 'features/locks', options: {}, subvolumes: ['acl']},
 		// Serializes lookups and changes of the same name, to keep the brick's dentry table consistent (GLUSTER.md G8). Off by
 		// default.
@@ -197,6 +194,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				'transport-type': 'tcp',
 				'transport.address-family': family,
 				'transport.socket.listen-port': port,
+				...SERIAL_CALLS,
 				...transportOptions(options.tls, options.tls.members),
 				// Clients are authorized by certificate, not by address.
 				[`auth.addr.${exported}.allow`]: '*',
