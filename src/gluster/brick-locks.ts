@@ -9,8 +9,8 @@ import {pollUntil} from '../system/util/wait.ts';
 import {sendSignal, type VerifiedProcess} from './process.ts';
 
 const DUMP_WAIT = {intervalMs: 20, timeoutMs: 3000};
-/** The files of `withClusterLock`. A flock(2) on any other file belongs to a user, or blocks no request. */
-const CLUSTER_LOCK = /^path=\/\.hekafs\/(?:renames|xattrs)$/m;
+/** The files of `withClusterLock` and `withNameLock`. A lock on any other file belongs to a user, or blocks no request. */
+const CLUSTER_LOCK = /^path=\/\.hekafs\/(?:names|renames|xattrs)$/m;
 /** The end of a granted lock's line, with the client's host name and the time in UTC (`pl_dump_lock`). */
 const GRANTED = /-HOST:(\S+)-PC_NAME:.*, granted at (\S+) (\d\d:\d\d:\d\d)/;
 

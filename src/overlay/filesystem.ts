@@ -4,6 +4,7 @@ import {OPCODE} from '../fuse/wire/abi.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {close} from '../system/posix/files.ts';
 import {F} from '../system/posix/locks.ts';
+import {RENAME} from '../system/posix/names.ts';
 import {S_IFDIR} from '../system/posix/statx.ts';
 import {withBarriers} from './stages/wait-at-barriers.ts';
 import {ValidatorClient, type ValidationMessage} from './validation/validator-client.ts';
@@ -118,7 +119,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withVirtual(next, new VirtualFiles({statusBuffer, failures, handles, guard, onControl})),
 		// Let the kernel keep the pages that it has read from the current mirror.
 		next => withKeptPages(next, ctx, tables.pages),
-		// GlusterFS does not support renameat2(2) flags.
+		// GlusterFS can neither exchange two files nor leave a whiteout.
 		next => withRenameFlags(next, root),
 		// The kernel asks for `security.capability` before writes, which must not cost a lease check.
 		next => withXattrNames(next),
@@ -197,14 +198,15 @@ export const withHandleLimits = (
 };
 
 /**
- * Stage that rejects renameat2(2) flags on GlusterFS with EINVAL. mv(1) always tries RENAME_NOREPLACE first and then
- * falls back to a plain rename. Rejecting the first attempt here avoids a validator run and a failure record in the
- * journal.
+ * Stage that rejects renameat2(2) flags other than RENAME_NOREPLACE on GlusterFS with EINVAL. Rejecting them here avoids
+ * a validator run and a failure record in the journal.
  */
 export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
 	...ops,
 	rename: (caller, parent, name, newParent, newName, flags) =>
-		flags !== 0 && root.isFuse ? Errno.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
+		(flags & ~RENAME.NOREPLACE) !== 0 && root.isFuse
+			? Errno.EINVAL
+			: ops.rename(caller, parent, name, newParent, newName, flags),
 });
 
 /** Stage that answers GETXATTR from memory if no file can have the attribute. */

@@ -18,7 +18,7 @@ import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './ta
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity} from './tables/identity.ts';
-import {type Dentry, METADATA_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
+import {type Dentry, METADATA_NODEID, NAME_LOCKS_NODEID, ROOT_NODEID} from './tables/inode-layout.ts';
 import {reopen, procFdPath, closeAfter} from '../system/posix/blocking.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
@@ -191,14 +191,39 @@ export class InodeResolver {
 
 	/** Like `inDirectory`, for the internal metadata directory, which has no inode in the table. */
 	inMetadataDirectory<T>(generation: number, use: (fd: number) => T): T | Errno {
-		const key = {nodeid: METADATA_NODEID, inodeGeneration: 0, generation};
-		const pinned =
-			this.#directories.pin(key) ??
-			this.inDirectory(ROOT_NODEID, generation, root => {
-				const fd = openat(root, METADATA, PATH_ONLY | O.DIRECTORY);
-				return isErrno(fd) ? fd : this.#directories.add(key, fd);
-			});
-		return isErrno(pinned) ? pinned : this.#usePinned(pinned, use);
+		const open = (): number =>
+			this.inDirectory(ROOT_NODEID, generation, root => openat(root, METADATA, PATH_ONLY | O.DIRECTORY));
+		return this.#withCached(METADATA_NODEID, generation, open, use);
+	}
+
+	/**
+	 * Runs `use` with the cached descriptor of the file of `withNameLock`.
+	 * @param open Opens the file in the metadata directory.
+	 */
+	withNameLockFile<T>(
+		generation: number,
+		open: (metadata: number) => number,
+		use: (fd: number) => T,
+	): T | Errno {
+		return this.#withCached(
+			NAME_LOCKS_NODEID,
+			generation,
+			() => this.inMetadataDirectory(generation, open),
+			use,
+		);
+	}
+
+	/** Closes the descriptor of `withNameLockFile`, unless it is in use. */
+	closeNameLockFile(): void {
+		for (const fd of this.#directories.drop(NAME_LOCKS_NODEID)) close(fd);
+	}
+
+	#withCached<T>(nodeid: number, generation: number, open: () => number, use: (fd: number) => T): T | Errno {
+		const key = {nodeid, inodeGeneration: 0, generation};
+		const cached = this.#directories.pin(key);
+		if (cached !== undefined) return this.#usePinned(cached, use);
+		const fd = open();
+		return isErrno(fd) ? fd : this.#usePinned(this.#directories.add(key, fd), use);
 	}
 
 	#usePinned<T>(pinned: PinnedDirectory, use: (fd: number) => T): T {

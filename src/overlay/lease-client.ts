@@ -111,6 +111,11 @@ export class LeaseClient {
 		this.#scopes.layout = this.#parts.leases.layout;
 	}
 
+	/** Whether other nodes can change the tree. */
+	get isInCluster(): boolean {
+		return this.#parts.channel !== undefined;
+	}
+
 	/** How long the kernel may cache what the current request has read, in whole milliseconds. */
 	get cacheMs(): number {
 		return Math.max(0, Math.floor(this.#endMs - ROUNDING_MS - monotonicMs()));

@@ -1,13 +1,15 @@
-/** Serializes one kind of request across the cluster, with flock(2) on an empty file in the internal metadata. */
+/** Serializes requests across the cluster, with locks on empty files in the internal metadata. */
+import {crc32} from 'node:zlib';
 import {openOrCreate} from '../../system/backing/open-or-create.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
-import {flock, LOCK} from '../../system/posix/locks.ts';
+import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
 import {closeAfter} from '../../system/posix/blocking.ts';
 import {type ThreadContext} from '../context.ts';
 import {pause} from '../guard.ts';
-import {ROOT_NODEID} from '../tables/inode-layout.ts';
+import {mapReconnectError} from '../reopen-handles.ts';
+import {type Dentry} from '../tables/inode-layout.ts';
 
 const LOCK_MODE = 0o600;
 /** The locks of a dead node are released within 4 s (GLUSTER.md G4). Shorter than the deadline of a request. */
@@ -15,16 +17,24 @@ const WAIT_MS = 6000;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 16;
 
-/** Polls for the lock, because a blocking flock(2) cannot be cancelled. */
-const acquireLock = (fd: number): 0 | Errno => {
+/** Polls for a lock, because a blocking call cannot be cancelled. */
+const acquireLock = (tryLock: () => 0 | Errno): 0 | Errno => {
 	const deadlineMs = performance.now() + WAIT_MS;
 	for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
-		const result = flock(fd, LOCK.EX | LOCK.NB);
+		const result = mapReconnectError(tryLock());
 		if (result !== Errno.EAGAIN) return result;
 		if (performance.now() >= deadlineMs) return Errno.ETIMEDOUT;
 		pause(pauseMs * (0.5 + Math.random() / 2));
 	}
 };
+
+const runUnlessAnswered = <T>({guard}: ThreadContext, change: () => T): T | Errno =>
+	guard.isAnswered() && !guard.isCompleting ? Errno.EINTR : change();
+
+const openLockFile = (metadata: number, name: string): number =>
+	openOrCreate(`/proc/self/fd/${metadata}/${name}`, flags =>
+		openat(metadata, cstring(name), O.RDWR | O.CLOEXEC | O.NOFOLLOW | flags, LOCK_MODE),
+	);
 
 /**
  * Runs `change` under a cluster-wide lock. A local backing filesystem needs none.
@@ -33,24 +43,57 @@ const acquireLock = (fd: number): 0 | Errno => {
  *   another negative errno from open(2) or flock(2).
  */
 export const withClusterLock = <T>(
-	{root, resolver, guard}: ThreadContext,
+	ctx: ThreadContext,
 	name: 'renames' | 'xattrs',
 	generation: number,
 	change: () => T,
 ): T | Errno => {
-	if (!root.isFuse) return change();
-	const file = `.hekafs/${name}`;
-	const opened = resolver.inDirectory(ROOT_NODEID, generation, top =>
-		openOrCreate(`/proc/self/fd/${top}/${file}`, flags =>
-			openat(top, cstring(file), O.RDWR | O.CLOEXEC | O.NOFOLLOW | flags, LOCK_MODE),
-		),
-	);
+	if (!ctx.root.isFuse) return change();
+	const opened = ctx.resolver.inMetadataDirectory(generation, metadata => openLockFile(metadata, name));
 	return closeAfter(opened, fd => {
-		const locked = acquireLock(fd);
+		const locked = acquireLock(() => flock(fd, LOCK.EX | LOCK.NB));
 		if (isErrno(locked)) return locked;
-		const result = guard.isAnswered() ? Errno.EINTR : change();
+		const result = runUnlessAnswered(ctx, change);
 		// Unlock explicitly: after close(2) the kernel releases the lock asynchronously.
 		flock(fd, LOCK.UN);
 		return result;
 	});
+};
+
+/**
+ * Runs `change`, which may give a file this name, under a cluster-wide lock on the name.
+ *
+ * GlusterFS has no RENAME_NOREPLACE, so that is a lookup and a rename under the exclusive lock. Every other request that
+ * creates a name holds the shared lock, so none takes effect between those two steps. The lock is one byte of
+ * `.hekafs/names`. All threads use one descriptor, because the kernel serializes this node's changes of a directory.
+ * @returns As `withClusterLock`.
+ */
+export const withNameLock = <T>(
+	ctx: ThreadContext,
+	{parent, name}: Dentry,
+	mode: 'shared' | 'exclusive',
+	generation: number,
+	change: () => T,
+): T | Errno => {
+	const {root, lease, resolver} = ctx;
+	if (!root.isFuse || !lease.isInCluster) return change();
+	// All nodes and versions must compute the same offset.
+	const byte = BigInt.asUintN(62, ctx.inoOf(parent) ^ BigInt(crc32(name)));
+	const lock = {wasReleased: false};
+	const result = resolver.withNameLockFile(
+		generation,
+		metadata => openLockFile(metadata, 'names'),
+		fd => {
+			const locked = acquireLock(() => ofdSetLock(fd, mode === 'shared' ? F.RDLCK : F.WRLCK, byte, byte));
+			if (isErrno(locked)) return locked;
+			try {
+				return runUnlessAnswered(ctx, change);
+			} finally {
+				lock.wasReleased = ofdSetLock(fd, F.UNLCK, byte, byte) === 0;
+			}
+		},
+	);
+	// A descriptor is not open on a brick that was down at the time. Closing it also frees a lock that has remained.
+	if (!lock.wasReleased) resolver.closeNameLockFile();
+	return result;
 };

@@ -27,6 +27,7 @@ import {opensForWriting} from '../mutating.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {reopen} from '../../system/posix/blocking.ts';
 import {dropSetIds} from '../set-ids.ts';
+import {withNameLock} from './cluster-lock.ts';
 
 type FileOperations = Pick<
 	FilesystemOps,
@@ -91,10 +92,15 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 				generation =>
 					resolver.inDirectory(parent, generation, (directory): CreateReply | Errno => {
 						if (!isCreated && ctx.existsBelowQuorum(directory, name)) return Errno.ENOTCONN;
-						wasAttempted = true;
+						const dentry = {parent, name};
 						const fd = isCreated
-							? openExisting(caller, directory, {parent, name}, reopener.backingFlags(flags))
-							: ctx.checkXattrBudget(directory) || createFile(caller, directory, {parent, name}, flags, mode);
+							? openExisting(caller, directory, dentry, reopener.backingFlags(flags))
+							: withNameLock(ctx, dentry, 'shared', generation, () => {
+									wasAttempted = true;
+									return (
+										ctx.checkXattrBudget(directory) || createFile(caller, directory, dentry, flags, mode)
+									);
+								});
 						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);

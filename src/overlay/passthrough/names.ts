@@ -13,7 +13,7 @@ import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {withClusterLock} from './cluster-lock.ts';
+import {withClusterLock, withNameLock} from './cluster-lock.ts';
 import {KnownDirectories} from './known-directories.ts';
 
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
@@ -139,9 +139,10 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		const run = (generation: number): Entry | Errno =>
 			resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 				if (ctx.existsBelowQuorum(directory, name)) return Errno.ENOTCONN;
-				done.tried = true;
-				const result =
-					ctx.checkXattrBudget(directory) || asCaller(caller, directory, () => create(directory));
+				const result = withNameLock(ctx, {parent, name}, 'shared', generation, () => {
+					done.tried = true;
+					return ctx.checkXattrBudget(directory) || asCaller(caller, directory, () => create(directory));
+				});
 				if (isErrno(result)) return result;
 				done.made = true;
 				ctx.directoryChanged(parent, directory, generation);
@@ -167,10 +168,10 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	/**
 	 * Describes the file in `ctx.statx`, for updating the inode table and recognizing the file later. Sets
 	 * `ctx.formerSize`.
-	 * @param found Result of the stat that filled `ctx.statx`. An `isLost` error is returned unchanged.
+	 * @param found Result of the stat that filled `ctx.statx`. Any error but -ENOENT is returned unchanged.
 	 */
 	const describeFile = (found: 0 | Errno): FileAtName | Errno => {
-		if (isErrno(found) && isLost(found)) return found;
+		if (isErrno(found) && found !== Errno.ENOENT) return found;
 		ctx.formerSize = 0;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
 		const isDirectory = getFileType(ctx.statx) === S_IFDIR;
@@ -224,6 +225,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	};
 
 	const renameBetween = (from: Dentry, to: Dentry, flags: number): 0 | Errno => {
+		const isExclusive = flags === RENAME.NOREPLACE;
+		const backingFlags = isExclusive && ctx.root.isFuse ? 0 : flags;
 		let isFromCrash = guard.isResent();
 		let tried: RenameFiles | undefined = isFromCrash
 			? {source: recordedFile(from.parent, from.name), target: recordedFile(to.parent, to.name)}
@@ -301,6 +304,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							return isErrno(result) ? result : recordRename(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
+						if (isExclusive && target.ino !== 0n) return source.ino === 0n ? Errno.ENOENT : Errno.EEXIST;
 						const announced =
 							source.isDirectory && from.parent === ROOT_NODEID
 								? ctx.lease.announceTopRename()
@@ -312,7 +316,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 							const made = removeRenameTarget(ctx.root, newFd, to.name, source.ino === target.ino);
 							if (isErrno(made)) return made;
 						}
-						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, flags), before);
+						const result = mapSuspectEnoent(renameat2(fd, from.name, newFd, to.name, backingFlags), before);
 						return isErrno(result) ? result : recordRename(before, generation, fd, newFd);
 					};
 					const checked =
@@ -320,12 +324,14 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						ctx.checkXattrBudget(fd, from.name) ||
 						(to.parent === from.parent ? 0 : ctx.checkXattrBudget(newFd));
 					if (isErrno(checked)) return checked;
-					const files = statBoth(fd, newFd);
-					return !isErrno(files) && files.source.isDirectory
-						? withClusterLock(ctx, 'renames', generation, () =>
-								ctx.lease.whileChangingDirectory(() => rename(statBoth(fd, newFd))),
-							)
-						: rename(files);
+					return withNameLock(ctx, to, isExclusive ? 'exclusive' : 'shared', generation, () => {
+						const files = statBoth(fd, newFd);
+						return !isErrno(files) && files.source.isDirectory
+							? withClusterLock(ctx, 'renames', generation, () =>
+									ctx.lease.whileChangingDirectory(() => rename(statBoth(fd, newFd))),
+								)
+							: rename(files);
+					});
 				}),
 			generation => {
 				const outcome = inBoth(generation, (fd, newFd): MutationOutcome<0 | Errno> => {
@@ -387,11 +393,14 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 				generation =>
 					inBoth(generation, (fd, directory) => {
 						if (ctx.existsBelowQuorum(directory, newName)) return Errno.ENOTCONN;
-						tried = true;
-						const result =
-							ctx.checkXattrBudget(directory) ||
-							ctx.checkXattrBudget(fd) ||
-							linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
+						const result = withNameLock(ctx, {parent: newParent, name: newName}, 'shared', generation, () => {
+							tried = true;
+							return (
+								ctx.checkXattrBudget(directory) ||
+								ctx.checkXattrBudget(fd) ||
+								linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH)
+							);
+						});
 						return isErrno(result) ? result : recordLink(fd, directory, generation);
 					}),
 				generation =>

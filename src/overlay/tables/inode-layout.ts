@@ -5,6 +5,8 @@ import {S_IFDIR} from '../../system/posix/statx.ts';
 export const ROOT_NODEID = 1;
 /** Stands for the backing filesystem's internal metadata directory in the cache of directory descriptors. */
 export const METADATA_NODEID = 63;
+/** Likewise for the file of `withNameLock`. */
+export const NAME_LOCKS_NODEID = 62;
 /** Lower node IDs are reserved for the root and the virtual files. */
 export const FIRST_NODEID = 64;
 /** NAME_MAX of Linux. */

@@ -34,7 +34,7 @@ test('a statedump shows the holders of transaction locks, but not waiters or rec
 
 test("a flock in a statedump counts only on the overlay's own lock files", t => {
 	const lock = describeLock('posixlk.posixlk[0](ACTIVE)', 'h2');
-	t.deepEqual(parse('/.hekafs/renames', lock), ['h2']);
+	for (const name of ['names', 'renames']) t.deepEqual(parse(`/.hekafs/${name}`, lock), ['h2']);
 	for (const path of ['/lock', '/d/.hekafs/renames', '/.hekafs/writers.lock'])
 		t.deepEqual(parse(path, lock), []);
 });

@@ -10,13 +10,14 @@ import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
+import {RENAME} from '../../../src/system/posix/names.ts';
 import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 
 /** Renames `new` to `a`. `between` runs after the first attempt, whose reply is lost. */
-const renameTwice = (directory: string, between: () => void): unknown =>
-	runWithLostReply(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
+const renameTwice = (directory: string, between: () => void, flags = 0): unknown =>
+	runWithLostReply(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), flags), {
 		between,
 	});
 
@@ -33,10 +34,11 @@ const runWithLostReply = (
 	{between, onStat}: RetryHooks,
 ): unknown => {
 	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
-	const file = fs.openSync(join(directory, 'new'), 'r');
+	const file = fs.openSync(join(directory, 'new'), 'r+');
 	let isFirst = true;
 	const guard = {
 		isResent: () => false,
+		isAnswered: () => false,
 		mutate(run: (generation: number) => unknown, inspect: (generation: number) => unknown) {
 			run(1);
 			isFirst = false;
@@ -48,7 +50,11 @@ const runWithLostReply = (
 	// A partial context with only what rename and link use. A real one needs the shared tables.
 	const ctx = {
 		guard,
+		root: {isFuse: true},
+		inoOf: () => 0n,
 		resolver: {
+			withNameLockFile: (_generation: number, _open: unknown, use: (fd: number) => unknown) => use(file),
+			closeNameLockFile: () => undefined,
 			inDirectory: (_parent: number, _generation: number, use: (fd: number) => unknown) => use(fd),
 			statName(directory: number, name: Buffer, into: Buffer) {
 				const result = statAt(directory, name, into);
@@ -61,7 +67,7 @@ const runWithLostReply = (
 		},
 		inodes: {recordMove: () => undefined, recordUnlink: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
-		lease: {announceLinked: () => 0},
+		lease: {isInCluster: true, announceLinked: () => 0},
 		checkXattrBudget: () => 0,
 		findNodeid: () => 0,
 		existsBelowQuorum: () => isFirst,
@@ -124,4 +130,33 @@ test("a retry after ENOENT does not claim another node's rename or link", t => {
 		runWithLostReply(directory, ops => ops.link(CALLER, 0, 1, cstring('a')), {between}),
 		Errno.EEXIST,
 	);
+});
+
+test('a retried RENAME_NOREPLACE completes its own first attempt, and replaces no other file', t => {
+	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
+	t.teardown(() => fs.rmSync(directory, {recursive: true}));
+	const [from, to] = [join(directory, 'new'), join(directory, 'a')];
+	const retry = (between: () => void): unknown[] => {
+		fs.rmSync(to, {force: true});
+		fs.writeFileSync(from, 'new');
+		return [
+			renameTwice(directory, between, RENAME.NOREPLACE),
+			fs.readFileSync(to, 'utf8'),
+			fs.existsSync(from),
+		];
+	};
+	t.deepEqual(
+		retry(() => undefined),
+		[0, 'new', false],
+	);
+	t.deepEqual(
+		retry(() => fs.linkSync(to, from)),
+		[0, 'new', false],
+		'a heal has left both names',
+	);
+	const loseRace = (): void => {
+		fs.renameSync(to, from);
+		fs.writeFileSync(to, 'other');
+	};
+	t.deepEqual(retry(loseRace), [Errno.EEXIST, 'other', true]);
 });
