@@ -47,6 +47,7 @@ import {withValidation} from './validation/with-validation.ts';
 import {withFollowedDirectories} from './stages/follow-directories.ts';
 import {withHold} from './stages/hold-changes.ts';
 import {withKeptPages} from './stages/keep-pages.ts';
+import {withExclusiveWalIndex} from './stages/wal-index.ts';
 import {withRecentFiles} from './stages/remember-files.ts';
 import {type FindInode, withStaleInodes} from './stages/stale-inodes.ts';
 
@@ -121,6 +122,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withKeptPages(next, ctx, tables.pages),
 		// GlusterFS can neither exchange two files nor leave a whiteout.
 		next => withRenameFlags(next, root),
+		// Keep an SQLite database in WAL mode on one node at a time.
+		next => withExclusiveWalIndex(next, ctx),
 		// The kernel asks for `security.capability` before writes, which must not cost a lease check.
 		next => withXattrNames(next),
 		// Refuse growth beyond the quota. Content that the validation commits or restores has been admitted already.

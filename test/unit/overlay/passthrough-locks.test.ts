@@ -5,10 +5,11 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {type Caller, type LockRequest} from '../../../src/fuse/filesystem.ts';
+import {type Caller, type FilesystemOps, type LockRequest} from '../../../src/fuse/filesystem.ts';
 import {type HandleReopenerParts, HandleReopener} from '../../../src/overlay/reopen-handles.ts';
 import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {mirrorOperations} from '../../../src/overlay/stages/mirror-reads.ts';
+import {withExclusiveWalIndex} from '../../../src/overlay/stages/wal-index.ts';
 import {MirrorReader} from '../../../src/store/mirror/reader.ts';
 import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
@@ -21,13 +22,13 @@ import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {close, O, openat} from '../../../src/system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/system/posix/libc.ts';
-import {F, LOCK, ofdGetLock} from '../../../src/system/posix/locks.ts';
+import {F, LOCK, ofdGetLock, ofdSetLock} from '../../../src/system/posix/locks.ts';
 
 const NODEID = 70;
 const GENERATION = 1;
 const caller = {} as Caller;
 
-const setUp = (t: ExecutionContext) => {
+const setUp = (t: ExecutionContext, name = 'file') => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-locks-'));
 	const file = path.join(directory, 'file');
 	writeFileSync(file, '');
@@ -49,13 +50,14 @@ const setUp = (t: ExecutionContext) => {
 	};
 	const quorum = {hasLockQuorum: true, allReady: true, allUp: true};
 	const connections = {poll: () => 5, pollCached: () => 5, getLockQuorum: () => quorum};
-	const root = {generation: GENERATION, awaitLocks: () => true, wake: () => undefined};
+	const root = {isFuse: true, generation: GENERATION, awaitLocks: () => true, wake: () => undefined};
 	const gate = {isOver: true};
 	const guard = {
 		read: (run: (generation: number) => unknown) => run(GENERATION),
 		awaitSwitch: () => gate.isOver,
 	};
-	const parts = {handles, held, resolver, connections, root, guard};
+	const inodes = {getDentry: () => ({name: Buffer.from(name)})};
+	const parts = {inodes, handles, held, resolver, connections, root, guard};
 	// Cast: the reopener needs no other part in these tests.
 	const reopener = new HandleReopener(parts as unknown as HandleReopenerParts);
 	// Cast: locks use no other part of the overlay.
@@ -69,6 +71,9 @@ const setUp = (t: ExecutionContext) => {
 	});
 	return {
 		list: () => listLocks(buffers, [], nodeid => Buffer.from(`inode-${nodeid}`)),
+		ctx,
+		contender,
+		quorum,
 		gate,
 		handles,
 		held,
@@ -198,4 +203,37 @@ test("open and stat map GlusterFS's transient EBADFD to ENOTCONN", t => {
 	for (const flags of [O.RDONLY, O.WRONLY])
 		t.is(fileOperations(ctx).open(caller, NODEID, flags, false), Errno.ENOTCONN);
 	t.is(attributeOperations(ctx).getattr(caller, NODEID, undefined), Errno.ENOTCONN);
+});
+
+/** Sets up the locks of SQLite's processes on a file. `contender` stands for another node. */
+const setUpWalIndex = (t: ExecutionContext, name: string) => {
+	const fixture = setUp(t, name);
+	// Cast: the stage calls only `setlk`.
+	const ops = withExclusiveWalIndex(fixture.locks as FilesystemOps, fixture.ctx);
+	const fh = fixture.open();
+	const request = (owner: bigint, type: number): number =>
+		Math.min(0, ops.setlk(caller, NODEID, {...fixture.lock(fh, 128n, type), owner, end: 128n}));
+	return {...fixture, request, exit: (owner: bigint) => fixture.files.flush(caller, NODEID, 0, owner)};
+};
+
+test('shares a WAL index only with processes on the same node', t => {
+	const {contender, request} = setUpWalIndex(t, 'db-shm');
+	ofdSetLock(contender, F.RDLCK, 128n, 128n);
+	t.is(request(1n, F.RDLCK), Errno.EAGAIN);
+	ofdSetLock(contender, F.UNLCK, 128n, 128n);
+	t.is(request(1n, F.RDLCK), Errno.EAGAIN, 'the other node may have died, so the index must be reset');
+	t.deepEqual([request(1n, F.WRLCK), request(1n, F.RDLCK), request(2n, F.RDLCK)], [0, 0, 0]);
+	t.is(setUpWalIndex(t, 'db').request(1n, F.RDLCK), 0);
+});
+
+test('refuses a WAL index whose local holder exits meanwhile, or may have lost its lock', t => {
+	const {meanwhile, quorum, request, exit, isFree} = setUpWalIndex(t, 'db-shm');
+	const initialize = (): unknown => t.deepEqual([request(1n, F.WRLCK), request(1n, F.RDLCK)], [0, 0]);
+	initialize();
+	meanwhile.push(() => exit(1n));
+	t.is(request(2n, F.RDLCK), Errno.EAGAIN);
+	t.true(isFree(128n));
+	initialize();
+	quorum.hasLockQuorum = false;
+	t.is(request(3n, F.RDLCK), Errno.EAGAIN);
 });
