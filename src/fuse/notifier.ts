@@ -11,7 +11,7 @@ const MAX_PENDING = 4096;
 
 /**
  * Invalidates the kernel's caches. An invalidation may block on a lock that the kernel holds during a request, so it
- * is never sent from a worker. It goes through libuv's thread pool, unless it concerns only attributes.
+ * goes through libuv's thread pool, unless it concerns only attributes.
  */
 export class Notifier {
 	readonly #fd: number;

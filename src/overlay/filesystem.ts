@@ -66,6 +66,8 @@ export interface FilesystemOptions extends Pick<RecordingParts, 'history' | 'flu
 	readonly findInode?: FindInode | undefined;
 	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
 	readonly invalidateAttributes: (nodeid: number) => void;
+	/** As in `withKeptPages`. Omit if no kernel sends the requests. */
+	readonly dropPages?: (nodeid: number) => void;
 	/** How long a mutation waits while the write gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Whether another thread has already replied to this thread's current request. */
@@ -119,7 +121,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// `.hekafs/` is answered from memory.
 		next => withVirtual(next, new VirtualFiles({statusBuffer, failures, handles, guard, onControl})),
 		// Let the kernel keep the pages that it has read from the current mirror.
-		next => withKeptPages(next, ctx, tables.pages),
+		next => withKeptPages(next, ctx, tables.pages, options.dropPages ?? (() => undefined)),
 		// GlusterFS can neither exchange two files nor leave a whiteout.
 		next => withRenameFlags(next, root),
 		// Keep an SQLite database in WAL mode on one node at a time.

@@ -49,6 +49,11 @@ serve(
 		replay: user.state.echo,
 		findInode: user.findsInodes ? findInode : undefined,
 		invalidateAttributes,
+		dropPages: nodeid => {
+			// This waits for the READs in flight, which another worker must be able to take.
+			beforeSlowCall();
+			write(fuse.fd, encodeInvalInode(nodeid, 'pages'));
+		},
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.hasReply(fuse.slot),
 		extendDeadline: () => control.extendDeadline(fuse.slot),

@@ -8,17 +8,30 @@
  * A change that preserves the size and the mtime does not make the kernel drop the pages of an open file. They are
  * therefore *suspect* if they were kept, or if only the ctime has changed. Suspect pages serve a descriptor only until
  * the attributes expire that the kernel has.
+ *
+ * The kernel's own reaction to a new mtime races with other threads: it discards a reply if it has applied another one
+ * meanwhile, even an older one, and only the first thread waits for the pages to go. The GETATTR before a read therefore
+ * drops the pages of an *overwritten* file itself. That also discards its reply, so the kernel must have the size already.
  */
 import {type AttrReply, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {type Errno, isErrno} from '../../system/posix/errno.ts';
+import {O} from '../../system/posix/files.ts';
 import {getFileType, S_IFREG} from '../../system/posix/statx.ts';
 import {type ThreadContext} from '../context.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type CachedPages} from '../tables/cached-pages.ts';
 
-/** Stage that sets FOPEN_KEEP_CACHE, and tracks where the cached pages have come from. */
-export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: CachedPages): FilesystemOps => {
+/**
+ * Stage that sets FOPEN_KEEP_CACHE, and tracks where the cached pages have come from.
+ * @param dropPages Blocks until the kernel has dropped an inode's pages.
+ */
+export const withKeptPages = (
+	ops: FilesystemOps,
+	ctx: ThreadContext,
+	pages: CachedPages,
+	dropPages: (nodeid: number) => void,
+): FilesystemOps => {
 	const {handles, lease, dirtyQueue} = ctx;
 
 	/** Returns whether a new handle may use the cached pages. */
@@ -30,11 +43,16 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 		return lease.cacheMs > 0;
 	};
 
-	/** Makes the kernel send a GETATTR before it reads suspect pages. */
+	/** Makes the kernel send a GETATTR before it reads suspect or overwritten pages. */
 	const limitCaching = <T extends AttrReply>(nodeid: number, reply: T | Errno): T | Errno => {
 		if (isErrno(reply) || getFileType(reply.statx) !== S_IFREG) return reply;
 		if (pages.noteAttributes(nodeid, reply.statx) && handles.isOpen(nodeid)) pages.setSuspect(nodeid, true);
-		return pages.areSuspect(nodeid) ? {...reply, attrTimeoutMs: 0} : reply;
+		// The next open drops or checks the pages.
+		if (pages.isOverwritten(nodeid, reply.statx) && !handles.isOpen(nodeid))
+			pages.noteDropped(nodeid, reply.statx);
+		return pages.areSuspect(nodeid) || pages.isOverwritten(nodeid, reply.statx)
+			? {...reply, attrTimeoutMs: 0}
+			: reply;
 	};
 
 	return {
@@ -42,6 +60,7 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 		open(caller, nodeid, flags, kill) {
 			const {mirrorReplies} = ctx;
 			const reply = ops.open(caller, nodeid, flags, kill);
+			if ((flags & O.TRUNC) !== 0) pages.forgetSize(nodeid);
 			if (isErrno(reply) || opensForWriting(flags) || ctx.mirrorReplies === mirrorReplies) return reply;
 			if (tryKeep(nodeid)) return {fh: reply.fh, openFlags: reply.openFlags | FOPEN.KEEP_CACHE};
 			pages.noteDrop(nodeid, reply.fh);
@@ -54,7 +73,20 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 			const count = ops.read(caller, nodeid, fh, offset, into);
 			if (count >= 0 && ctx.mirrorReplies !== mirrorReplies) pages.noteMirrorRead(nodeid, fh, revision);
 			else pages.forget(nodeid);
+			// The kernel takes the end of a short READ as the size.
+			if (count >= 0 && count < into.length)
+				pages.noteSize(nodeid, Number(BigInt.asIntN(32, offset + BigInt(count))));
 			return count;
+		},
+		create(...args) {
+			const reply = ops.create(...args);
+			if (!isErrno(reply)) pages.forgetSize(reply.entry.nodeid);
+			return reply;
+		},
+		write(caller, nodeid, ...rest) {
+			// This node's own writes need no drop.
+			pages.forgetSize(nodeid);
+			return ops.write(caller, nodeid, ...rest);
 		},
 		release(caller, nodeid, fh, flockOwner) {
 			if (opensForWriting(handles.peek(fh)?.flags ?? 0)) pages.forget(nodeid);
@@ -63,7 +95,14 @@ export const withKeptPages = (ops: FilesystemOps, ctx: ThreadContext, pages: Cac
 		},
 		getattr(caller, nodeid, fh) {
 			const reply = limitCaching(nodeid, ops.getattr(caller, nodeid, fh));
-			if (fh === undefined || isErrno(reply) || !pages.areSuspect(nodeid)) return reply;
+			// An earlier stage may reply with other attributes.
+			if (isErrno(reply)) pages.forgetSize(nodeid);
+			if (fh === undefined || isErrno(reply)) return reply;
+			if (getFileType(reply.statx) === S_IFREG && pages.isOverwritten(nodeid, reply.statx)) {
+				dropPages(nodeid);
+				pages.noteDropped(nodeid, reply.statx);
+			}
+			if (!pages.areSuspect(nodeid)) return reply;
 			pages.noteInvalidation(nodeid);
 			return {statx: reply.statx, attrTimeoutMs: 0, invalidatesPages: true};
 		},

@@ -8,7 +8,15 @@ const DOUBT = 1;
 /** Hashes of the attributes in the last reply: of the size and the mtime, and of the ctime. */
 const MTIME = 2;
 const CTIME = 3;
-const WORDS = 4;
+/** The low half of the size in the last reply, and how many replies in a row have had it. */
+const SIZE = 4;
+const SIZE_REPLIES = 5;
+/** The value of MTIME at the last `noteDropped`. */
+const DROPPED = 6;
+const WORDS = 7;
+
+/** The kernel has a size after this many replies. It can discard one of them for an older, concurrent reply. */
+const SETTLED = 2;
 
 const SUSPECT = 1;
 const DROPPING = 2;
@@ -16,6 +24,9 @@ const DROPPING = 2;
 /** Hashes the `struct statx_timestamp` at an offset to 32 bits. */
 const hashTime = (statx: Buffer, at: number): number =>
 	(Math.imul(statx.readInt32LE(at), 1_000_000_007) + statx.readInt32LE(at + 8)) | 0;
+
+const hashContent = (statx: Buffer): number =>
+	hashTime(statx, STATX.mtimeSec) ^ statx.readInt32LE(STATX.size);
 
 /** Maps a `DirtyQueue.revision` to a positive 32-bit number. */
 const encodeRevision = (revision: number): number => (revision & 0x3fff_ffff) + 1;
@@ -62,10 +73,38 @@ export class CachedPages {
 	 * @returns Whether the file has changed in a way that does not make the kernel drop its pages.
 	 */
 	noteAttributes(nodeid: number, statx: Buffer): boolean {
-		const mtime = hashTime(statx, STATX.mtimeSec) ^ statx.readInt32LE(STATX.size);
+		const mtime = hashContent(statx);
+		this.noteSize(nodeid, statx.readInt32LE(STATX.size));
+		if (Atomics.load(this.#words, nodeid * WORDS + SIZE_REPLIES) < SETTLED) {
+			this.noteDropped(nodeid, statx);
+			Atomics.add(this.#words, nodeid * WORDS + SIZE_REPLIES, 1);
+		}
 		const ctime = hashTime(statx, STATX.ctimeSec);
 		const hasSameMtime = Atomics.exchange(this.#words, nodeid * WORDS + MTIME, mtime) === mtime;
 		return Atomics.exchange(this.#words, nodeid * WORDS + CTIME, ctime) !== ctime && hasSameMtime;
+	}
+
+	/**
+	 * Records a size that the kernel is told.
+	 * @param size Its low half, as a signed number.
+	 */
+	noteSize(nodeid: number, size: number): void {
+		if (Atomics.exchange(this.#words, nodeid * WORDS + SIZE, size) !== size) this.forgetSize(nodeid);
+	}
+
+	/** Records that the kernel may have another size than that of the last reply. */
+	forgetSize(nodeid: number): void {
+		Atomics.store(this.#words, nodeid * WORDS + SIZE_REPLIES, 0);
+	}
+
+	/** Whether the pages may be older than these attributes, whose size the kernel has. Call after `noteAttributes`. */
+	isOverwritten(nodeid: number, statx: Buffer): boolean {
+		return Atomics.load(this.#words, nodeid * WORDS + DROPPED) !== hashContent(statx);
+	}
+
+	/** Ends `isOverwritten` for these attributes. */
+	noteDropped(nodeid: number, statx: Buffer): void {
+		Atomics.store(this.#words, nodeid * WORDS + DROPPED, hashContent(statx));
 	}
 
 	/** Whether an open handle could read outdated pages once the kernel has new attributes. */

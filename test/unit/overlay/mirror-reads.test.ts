@@ -59,7 +59,10 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	const noop = (): undefined => undefined;
 	/** Stands for the history. */
 	const fates = new Map<bigint, InodeFate>();
+	/** The node IDs whose pages the kernel was told to drop. */
+	const dropped: number[] = [];
 	const ops = createFilesystem({
+		dropPages: nodeid => dropped.push(nodeid),
 		findInode: ino => fates.get(ino),
 		tables,
 		checkLinkedWrite: undefined,
@@ -80,6 +83,7 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 		mirror,
 		ops,
 		leases,
+		dropped,
 		recent: tables.recent,
 		/** Replaces a file as another node would, whose history records the last state. */
 		replace: (name: string, text: string): void => {
@@ -429,4 +433,37 @@ test('drops kept pages with the next attributes, since a change may preserve the
 	read();
 	t.not(getattr(fh).invalidatesPages, true);
 	t.true(getattr().attrTimeoutMs > 0);
+});
+
+test('drops the pages of an overwritten file before a read, unless the kernel may lack its size', async t => {
+	const {mirror, ops, nodeid, dropped, lookUp, openFile, update} = await setUpPages(t);
+	const {fh, read} = openFile(O.RDWR);
+	let seconds = 0;
+	const overwrite = async (text: string): Promise<void> => {
+		fs.writeFileSync(mirror.at('conf'), text);
+		fs.utimesSync(mirror.at('conf'), 0, ++seconds);
+		await update();
+	};
+	/** Sends the GETATTR of two reads. Returns the number of drops. */
+	const countDrops = (): number => {
+		for (let i = 0; i < 2; i++) ops.getattr(CALLER, nodeid, fh);
+		return dropped.splice(0).length;
+	};
+	t.is(countDrops(), 0);
+	await overwrite('two');
+	t.is(lookUp().attrTimeoutMs, 0, 'every reader must ask first');
+	t.is(countDrops(), 1);
+	t.true(lookUp().attrTimeoutMs > 0);
+	await overwrite('longer');
+	t.is(countDrops(), 0);
+	const shrinkInKernel = {
+		'a short READ': async () => overwrite('x').then(read),
+		O_TRUNC: () => openFile(O.WRONLY | O.TRUNC).close(),
+		CREATE: () => openToWrite(ops, 'conf')(),
+	};
+	for (const [cause, shrink] of Object.entries(shrinkInKernel)) {
+		await shrink();
+		await overwrite('longer');
+		t.is(countDrops(), 0, cause);
+	}
 });
