@@ -6,6 +6,7 @@ import {posix} from 'node:path';
 const OVERLAY_LAYERS = [
 	'overlay.ts',
 	'mountpoint.ts',
+	'open-file-refresher.ts',
 	'serving-thread.ts',
 	'filesystem.ts',
 	'worker-protocol.ts',

@@ -138,6 +138,7 @@ export class Components {
 			onRecords: (...event) => this.#onRecords(...event),
 			onMissing: sinceMs => {
 				this.inotifyReplay.reportGap(sinceMs);
+				this.#overlay?.openFiles.addAll({mayLackWrites: true});
 				this.grants.followers.hub.mark('', true);
 			},
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),
@@ -215,6 +216,7 @@ export class Components {
 		store.attach(this.#overlay, {
 			listings: repair.scrubber,
 			onDifference: (...event) => {
+				this.#overlay?.openFiles.addDifference(event[0]);
 				cluster.plugins.hooks.onMirrorDifference(...event);
 				this.grants.followers.hub.mark(...event);
 			},
@@ -262,6 +264,7 @@ export class Components {
 		);
 		if (byOverlay.has(true)) this.inotifyReplay.addLocalRecords(byOverlay.get(true)!);
 		if (areNew) this.inotifyReplay.addRemoteRecords(byOverlay.get(false) ?? []);
+		this.#overlay?.openFiles.addRecords(byOverlay.get(false) ?? []);
 		this.cluster.plugins.hooks.onRecords(records, from === this.node.self);
 		this.grants.followers.onRecords(records, from === this.node.self);
 		this.repair.trackRecords(records);

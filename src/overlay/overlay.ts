@@ -20,8 +20,10 @@ import {type TreeQuota} from '../store/mirror/quota.ts';
 import {type CallFailure} from '../membership/reasons.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {type TaskRunner} from '../system/util/tasks.ts';
-import {type Clock, pollUntil} from '../system/util/wait.ts';
+import {run} from '../system/subprocess/command.ts';
+import {pollUntil, type Clock, withTimeout} from '../system/util/wait.ts';
 import {sendResult, sendValue} from './main-thread-call.ts';
+import {OpenFileRefresher} from './open-file-refresher.ts';
 import {JournalRecorder} from './recorder.ts';
 import {type MountedRoot} from '../system/posix/mount.ts';
 import {S_IFDIR} from '../system/posix/statx.ts';
@@ -140,6 +142,7 @@ interface OverlayParts {
 	readonly clock: Clock;
 	readonly mountpoint: string;
 	readonly session: Session;
+	readonly openFiles: OpenFileRefresher;
 	readonly pin: Promise<VirtualPin>;
 	readonly state: OverlayBuffers;
 	readonly tables: OverlayTables;
@@ -165,6 +168,7 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	readonly changed: SharedArrayBuffer;
 	readonly quota: TreeQuota;
 	readonly leases: LeaseTable;
+	readonly openFiles: OpenFileRefresher;
 	readonly #recorder: JournalRecorder;
 	readonly #session: Session;
 	readonly #state: OverlayBuffers;
@@ -204,6 +208,7 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 		this.#tables = parts.tables;
 		this.#root = parts.tables.root;
 		this.records = parts.tables.ring;
+		this.openFiles = parts.openFiles;
 		this.leases = parts.tables.leases;
 		this.#recorder = new JournalRecorder(parts.tables.ring, parts.tables.inodes, parts.tables.writes);
 		this.changed = parts.state.dirtyQueue;
@@ -244,6 +249,8 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 		this.#current = next;
 		await next.becomeCurrent(Math.min(this.#deadlineMs, LOCKS_MOVE_MS));
 		before?.supersede();
+		// Files may have changed while nothing was mounted, as during a reload.
+		if (before === undefined) this.openFiles.addAll({mayLackWrites: false});
 		void this.#invalidateAttributes();
 	}
 
@@ -252,12 +259,12 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	 * background. Ends an earlier run.
 	 */
 	async #invalidateAttributes(): Promise<void> {
-		const run = ++this.#invalidation;
+		const serial = ++this.#invalidation;
 		let count = 0;
 		for (const nodeid of this.#tables.inodes.nodeids()) {
 			this.#session.notifier.invalAttributes(nodeid);
 			if (++count % BATCH_SIZE === 0) await setImmediate();
-			if (run !== this.#invalidation) return;
+			if (serial !== this.#invalidation) return;
 		}
 	}
 
@@ -304,6 +311,8 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 		if (mirrorSerial(this.#root.generation) !== 0)
 			if (this.#current === undefined) this.#root.detach();
 			else this.#root.restoreMount(this.#current.generation, false);
+		// The kernel may have read pages from the mirror after their file's record had arrived.
+		this.openFiles.addAll({mayLackWrites: false});
 		void this.#invalidateAttributes();
 	}
 
@@ -456,9 +465,16 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	 */
 	async suspend(limitMs: number): Promise<OverlayHandover | undefined> {
 		this.releaseChanges();
-		const session = await this.#session.suspend(limitMs);
-		if (session === undefined) return undefined;
-		return {session, ...saveTables(this.#state, this.#tables)};
+		// execve(2) would wait for a thread whose notification waits for a READ that nothing serves.
+		const isPaused = await withTimeout(
+			this.openFiles.pause().then(() => true),
+			limitMs,
+			() => false,
+		);
+		const session = isPaused ? await this.#session.suspend(limitMs) : undefined;
+		if (session !== undefined) return {session, ...saveTables(this.#state, this.#tables)};
+		this.openFiles.resume();
+		return undefined;
 	}
 
 	/**
@@ -467,6 +483,7 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 	 */
 	resume(handover?: Pick<OverlayHandover, 'session'>): void {
 		this.#session.resume(handover?.session);
+		this.openFiles.resume();
 	}
 
 	async unmount(): Promise<void> {
@@ -474,6 +491,7 @@ export class Overlay implements ReplayOverlay, HoldingOverlay, AsyncDisposable {
 		this.#spareThread.drop();
 		// On a mount that was taken over but never served, the pin's open(2) is still waiting for a reply.
 		this.resume();
+		this.openFiles.stop();
 		await this.#releasePin();
 		await this.#session.unmount();
 		await Promise.all([...this.#roots].map(root => root.end(END_TIMEOUT_MS)));
@@ -577,6 +595,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		clock: options.tasks.clock,
 		mountpoint,
 		session,
+		openFiles: new OpenFileRefresher({tasks: options.tasks, mountpoint, tables, notifier, run}),
 		pin,
 		state,
 		tables,

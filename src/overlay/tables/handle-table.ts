@@ -87,6 +87,16 @@ export class HandleTable {
 		);
 	}
 
+	/** Returns the node IDs of the files that are open for reading. */
+	listReadFiles(): ReadonlySet<number> {
+		const handles = this.#lock.run(() => this.#slots().map(at => readHandle(this.#shared, at)));
+		return new Set(
+			handles
+				.filter(({kind, flags}) => kind === 'file' && (flags & O.ACCMODE) !== O.WRONLY)
+				.map(({nodeid}) => nodeid),
+		);
+	}
+
 	/** Call after opening a handle without a descriptor. Returns whether the root thread must be woken to open its file. */
 	markDeferred(): boolean {
 		return Atomics.exchange(this.#shared, HAS_DEFERRED_OPENS, 1) === 0;
