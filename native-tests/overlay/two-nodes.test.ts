@@ -9,9 +9,14 @@ import {
 	checkAppends,
 	checkOneWinner,
 	type RaceNode,
+	runTwoNodeClient,
 } from '../support/clients/races.ts';
+import {runHfsConfig, waitForReason} from '../support/cluster/cluster.ts';
 import {runCommand} from '../support/lab/run-command.ts';
+import {withOverlay} from '../support/overlay/overlay-under-test.ts';
+import {soakTest} from '../support/requirements.ts';
 import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 type NodePair = [RaceNode, RaceNode];
 
@@ -60,7 +65,69 @@ testOverGluster('chmod takes effect right after the other node has changed the m
 	t.is(stdout, '0o700\n'.repeat(5), stderr);
 });
 
+testOverGluster('RENAME_NOREPLACE replaces no file that the other node creates', async (t, target) => {
+	t.deepEqual(await runTwoNodeClient('noreplace', fromOutside(target), bySize({small: 2, full: 40})), []);
+});
+
+testOverGluster("sendfile and mmap of an open file follow the other node's writes", async (t, target) => {
+	t.deepEqual(await runTwoNodeClient('pages', fromOutside(target)), []);
+});
+
+testOverGluster('an SQLite database in WAL mode is open on one node at a time', async (t, target) => {
+	// SQLite retries for 10 s before it reports the error.
+	const waitsForError = bySize({small: false, full: true});
+	t.deepEqual(await runTwoNodeClient('wal', fromOutside(target), waitsForError), {
+		mode: 'wal',
+		'one node': ['1', '2', '3'],
+		...(waitsForError && {error: 'Parse error near line 1: locking protocol (15)'}),
+		meanwhile: ['4', '5'],
+		'last process': '6',
+		'second node': '7',
+		'first node again': ['8', 'ok'],
+	});
+});
+
+/** nginx never checks the file again, and reads it only with sendfile(2). */
+const configureNginx = (
+	root: string,
+): string => `user root; pid /run/nginx.pid; daemon off; master_process off; events {}
+http {
+	${['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(name => `${name}_temp_path /run/nginx-${name};`).join(' ')}
+	access_log off; sendfile on; open_file_cache max=100 inactive=1h; open_file_cache_valid 1h;
+	server { listen 127.0.0.1:8000; root ${root}; }
+}`;
+
 if (HAS_SOAK_TESTS) {
+	testOverGluster(
+		'nginx serves an overwritten file, also after a partition or a reload',
+		async (t, {cluster, directory}) => {
+			const [writer, host] = [cluster.host(1), cluster.host(3)];
+			const write = async (text: string): Promise<unknown> =>
+				writer.shell('echo "$1" >"$2/page"', [text, directory]);
+			const waitUntilServed = async (text: string): Promise<unknown> =>
+				waitFor(
+					async () => (await host.shell("curl -s --noproxy '*' http://127.0.0.1:8000/page")) === `${text}\n`,
+					{what: `nginx serves ${text}`},
+				);
+			await write('v1');
+			await host.writeFile('/run/nginx.conf', configureNginx(directory));
+			await using nginx = await host.spawn(['nginx', '-e', 'stderr', '-c', '/run/nginx.conf']);
+			await waitUntilServed('v1');
+			await write('v2');
+			await waitUntilServed('v2');
+			await write('v3');
+			await runHfsConfig(host, 'reload');
+			await waitUntilServed('v3');
+			await host.partition();
+			await waitForReason([host], /reading-mirror/);
+			await write('v4');
+			await host.healNet();
+			await waitUntilServed('v4');
+			t.true(nginx.running());
+			await cluster.waitUntilHealed();
+		},
+	);
+
 	testOverGluster('appended lines are neither lost nor torn', async (t, target) =>
 		checkAppends(t, onHosts(target), bySize({small: 62, full: 300})),
 	);
@@ -78,3 +145,11 @@ if (HAS_SOAK_TESTS) {
 		checkLockUpgrades(t, ...fromOutside(target)),
 	);
 }
+
+// The backing directory stands for the other node. Over GlusterFS, requests are too slow to show the kernel's race.
+soakTest(['root', 'fuse'], 'two readers of one open file see each overwrite', async t =>
+	withOverlay(t, async ({ok}) => {
+		const nodes = (await ok('echo "$M"; echo "$B"')).split('\n').map(directory => ({prefix: [], directory}));
+		t.like(await runTwoNodeClient('readers', nodes, 48_000), {stale: 0});
+	}),
+);

@@ -9,6 +9,7 @@ import {runOrThrow} from '../lab/run-command.ts';
 const program = (name: string): string =>
 	fileURLToPath(new URL(`../../../../native-tests/support/clients/${name}`, import.meta.url));
 const PROGRAM = program('races.py');
+const TWO_NODES = program('two-nodes.py');
 const REMOVED_DIRECTORIES = program('removed-directories.py');
 
 /** A node on which clients run, and the path of the shared directory there. */
@@ -57,6 +58,16 @@ const runThroughBothNodes = async (
 			timeoutMs: TIMEOUT_MS,
 		}),
 	);
+
+/** Runs a subcommand of two-nodes.py on this machine, and returns its parsed output. */
+export const runTwoNodeClient = async (
+	kind: string,
+	nodes: readonly RaceNode[],
+	...rest: ReadonlyArray<number | boolean>
+): Promise<unknown> => {
+	const command = ['python3', TWO_NODES, kind, ...nodes.map(({directory}) => directory), ...rest.map(String)];
+	return JSON.parse(await runOrThrow([], command, {timeoutMs: TIMEOUT_MS}));
+};
 
 const shell = async (node: RaceNode, script: string): Promise<string> =>
 	runOrThrow(node.prefix, ['sh', '-c', script, 'sh', node.directory], {timeoutMs: TIMEOUT_MS});
