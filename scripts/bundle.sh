@@ -9,11 +9,19 @@ out=dist/bin.new
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique. The large ones get a code cache.
 cached=(daemon/hekafsd cli/hfs-config cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
-plain=(
+processes=(
 	cli/hfs-follow cli/doctor/try-xattr cli/lock/lock-supervisor-process
 	system/subprocess/{launcher,supervisor}-process deploy/plugins/runner-process overlay/inotify/replay-process repair/brick-process
-	store/mirror/batch-thread gluster/blame-thread
 )
+threads=(store/mirror/batch-thread gluster/blame-thread)
+
+# The first statement of every process. It matters if Node.js was started by hand or by release 0.6.0, and so without the
+# flag of launch.sh. A listener replaces Node.js' handler, which may already have opened the inspector, or be about to.
+no_inspector="if (!process.execArgv.includes('--disable-sigusr1')) {
+	process.on('SIGUSR1', () => undefined);
+	const close = () => process.features.inspector && require('node:inspector').close();
+	if (!/--inspect/.test([process.execArgv, process.env.NODE_OPTIONS])) close(), setImmediate(close);
+}"
 
 # koffi stays external, because it loads its native addon from its package. The native addon of msgpackr is optional,
 # and its loader would pull child_process and its dependencies into every thread.
@@ -23,17 +31,18 @@ bundle() {
 
 # Each thread keeps its source text in memory, and a third of that would be comments and indentation. Names are kept for
 # stack traces.
-bundle_entries() { # bundle_entries NAME-PATTERN ENTRY...
-	local entries=("${@:2}")
+bundle_entries() { # bundle_entries NAME-PATTERN FIRST-STATEMENT ENTRY...
+	local entries=("${@:3}")
 	entries=("${entries[@]/#/dist/src/}")
 	bundle "${entries[@]/%/.js}" --outdir=$out --entry-names="$1" --format=cjs --minify-whitespace --line-limit=200 --define:import.meta.url=importMetaUrl \
-		"--banner:js='use strict'; const importMetaUrl = require('node:url').pathToFileURL(__filename).href;"
+		"--banner:js='use strict'; $2 const importMetaUrl = require('node:url').pathToFileURL(__filename).href;"
 }
 
 rm -rf $out
-bundle_entries '[name]' "${plain[@]}"
+bundle_entries '[name]' "$no_inspector" "${processes[@]}"
+bundle_entries '[name]' '' "${threads[@]}"
 # The crash takeover tells builds apart by the digests in these names (src/daemon/takeover.ts).
-bundle_entries '[name].[hash].bundle' "${cached[@]}"
+bundle_entries '[name].[hash].bundle' '' "${cached[@]}"
 # A shebang would be a syntax error where code-cache.cjs wraps the bundle in a function.
 sed -i '1{/^#!/d}' $out/*.js
 chmod -x $out/*.js
@@ -44,14 +53,20 @@ if grep -nP '[^\x00-\x7F]' $out/*.js; then
 fi
 
 echo '{"type": "commonjs"}' >$out/package.json
+# npm links to these two files. Their first lines are for sh, and Node.js reads them as strings and comments. `env -S` could
+# pass the flag, but BusyBox lacks it. A Node.js that rejects the flag only has to print the message.
 tee $out/hekafsd.js >$out/hfs-config.js <<'END'
-#!/usr/bin/env node
+#!/bin/sh
+':' //; trap '' USR1; node --disable-sigusr1 --version >/dev/null 2>&1 || exec node "$0" "$@"
+':' //; set -- node "$0" "$@"; . "$(dirname "$(readlink -f "$0")")/launch.sh"
 // An older Node.js would stop at the first syntax that it does not know.
 if (parseInt(process.versions.node) < 26) {
 	console.error(`HekaFS needs Node.js 26 or newer; ${process.execPath} is ${process.version}.`);
 	process.exit(7);
 }
 END
+echo "$no_inspector" | tee -a $out/{hekafsd,hfs-config}.js >$out/hfs-status.js
+echo "if (process.env.HEKAFS_NOHUP) process.on('SIGHUP', () => undefined);" | tee -a $out/hekafsd.js >>$out/hfs-config.js
 cat >>$out/hekafsd.js <<'END'
 // Calls that hang on a mount can occupy about 20 threads, and DNS lookups half of the pool. The first call starts the pool; subprocesses must not inherit its size.
 process.env.UV_THREADPOOL_SIZE = '48';
@@ -77,7 +92,7 @@ for file in "$out"/*.bundle.js; do
 	name=${file##*/}
 	echo "require('./code-cache.cjs').run(\`\${__dirname}/$name\`);" >>"$out/${name%%.*}.js"
 done
-cp scripts/code-cache.cjs $out
+cp scripts/{code-cache.cjs,launch.sh} $out
 node $out/code-cache.cjs $out/*.bundle.js
 rm -rf dist/bin
 mv $out dist/bin

@@ -153,7 +153,7 @@ install_pinned_node() {
 
 build_current() {
 	[ -e "$root/dist/.built" ] &&
-		[ -z "$(cd "$root" && find src test native-tests bench packaging/man scripts/bundle.sh scripts/code-cache.cjs tsconfig.json package-lock.json -newer dist/.built -print -quit 2>/dev/null)" ]
+		[ -z "$(cd "$root" && find src test native-tests bench packaging/man scripts/bundle.sh scripts/code-cache.cjs scripts/launch.sh tsconfig.json package-lock.json -newer dist/.built -print -quit 2>/dev/null)" ]
 }
 
 # Removes compiled files whose source is gone, so that a deleted test no longer runs.

@@ -77,7 +77,7 @@ copy_program() {
 # stopped.
 runs_clone() { # runs_clone PID
 	local own
-	own=$(realpath -m -- "$(tr '\0' '\n' <"/proc/$1/cmdline" | sed -n 2p)")
+	own=$(realpath -m -- "$(tr '\0' '\n' <"/proc/$1/cmdline" | grep -vx -e --disable-sigusr1 | sed -n 2p)")
 	case $own in "$root"/* | "$(realpath -m -- "$program")"/*) ;; *) return 1 ;; esac
 	! under_systemd || [ "$(systemctl show --property MainPID --value hekafsd.service)" != "$1" ]
 }

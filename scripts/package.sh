@@ -39,6 +39,9 @@ unpack_module() {
 # libraries.
 gather_app() {
 	cp -R "$root/dist/bin" "$app/dist/bin"
+	# The package has its own launchers, and lintian would check these files as shell scripts.
+	sed -i -e '1{/^#!/d}' -e "/^':' /d" "$app"/dist/bin/{hekafsd,hfs-config}.js
+	chmod -x "$app"/dist/bin/{hekafsd,hfs-config}.js
 	cp "$root/package.json" "$root/package-lock.json" "$app"
 	(
 		cd "$app"

@@ -31,8 +31,9 @@ import {setProcessName} from './process-name.ts';
 import {getTakeoverCheckPlugins, mayHandOver, DaemonReloader} from './reload.ts';
 import {STOP_DEADLINE_MS} from './shutdown.ts';
 import {checkTakeover} from '../migrate/state-directory.ts';
-import {getCommandLine, loadHandover} from './reexec.ts';
+import {loadHandover} from './reexec.ts';
 import {realClock, startInterval, unrefClock} from '../system/util/wait.ts';
+import {ownCommand} from '../system/subprocess/node-command.ts';
 
 /**
  * Checks the kernel, root and /dev/fuse before anything is changed.
@@ -112,7 +113,8 @@ const daemonize = async (
 ): Promise<number> => {
 	mkdirSync(logDirectory, {recursive: true, mode: 0o750});
 	const output = openSync(path.join(logDirectory, 'hekafsd.log'), 'a', 0o640);
-	const child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...args], {
+	const [node, ...nodeArgs] = ownCommand(args);
+	const child = spawn(node, nodeArgs, {
 		detached: !sameGroup,
 		env: {...process.env, [DAEMONIZED]: '1'},
 		stdio: ['ignore', output, output, 'ipc'],
@@ -211,7 +213,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	const reloadHandover = loadHandover(log);
 	using launcher = new Launcher();
 	// Recover after starting the launcher, because that fork would briefly hold the inherited descriptors.
-	const next = process.env[DAEMONIZED] === undefined ? undefined : getCommandLine();
+	const next = process.env[DAEMONIZED] === undefined ? undefined : ownCommand();
 	const crashTakeover = new CrashTakeover({run: config.run, settings, launcher, next, log});
 	if (reloadHandover !== undefined) crashTakeover.inheritHolder();
 	const handover = reloadHandover ?? (await crashTakeover.takeOver(config.mountpoint));

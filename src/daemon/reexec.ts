@@ -11,6 +11,8 @@ import {listHandoverDescriptors} from '../overlay/handover/saved-state.ts';
 import {type Setting} from './settings/config-sources.ts';
 import {type DaemonHandover} from './lifecycle.ts';
 import {inheritInstanceLock, type InstanceLocks, listInstanceLocks} from './instance-lock.ts';
+import {ownCommand} from '../system/subprocess/node-command.ts';
+import {setSignalBlocked} from '../system/posix/signal-mask.ts';
 
 /**
  * The version of the handover format. Increment it when `DaemonHandover` changes: hekafsd takes over only a format it
@@ -70,15 +72,13 @@ export const saveHandover = (run: string, handover: DaemonHandover): void => {
 	process.env['HEKAFS_LEFT'] = file;
 };
 
-/** Returns the command line of this process. */
-export const getCommandLine = (): readonly string[] => [
-	process.execPath,
-	...process.execArgv,
-	...process.argv.slice(1),
-];
-
 /** Executes the hekafsd that is now on disk. Returns only on failure, with the name of the errno. */
-export const reexec = (): string => errnoName(execve(process.execPath, getCommandLine(), process.env));
+export const reexec = (): string => {
+	// execve(2) removes the listener of a process that was started without a launcher (scripts/bundle.sh).
+	setSignalBlocked('SIGUSR1', true);
+	const argv = ownCommand();
+	return errnoName(execve(argv[0], argv, process.env));
+};
 
 /** Loads the previous daemon's handover state, once. Returns undefined if there is none, or its format is unknown. */
 export const loadHandover = (log: (text: string) => void): DaemonHandover | undefined => {

@@ -16,7 +16,8 @@ import {retry} from '../system/util/wait.ts';
 import {type CrashTakeover} from './takeover.ts';
 import {type Daemon, type DaemonHandover} from './lifecycle.ts';
 import {log, flushLog} from './log-line.ts';
-import {reexec, findIncompatibleChange, saveHandover, getCommandLine} from './reexec.ts';
+import {reexec, findIncompatibleChange, saveHandover} from './reexec.ts';
+import {ownCommand} from '../system/subprocess/node-command.ts';
 
 /** Longer than a start takes on a busy machine. */
 const CHECK_TIMEOUT_MS = 30_000;
@@ -96,8 +97,8 @@ export class DaemonReloader implements Reloader {
 			'--plugins',
 			getTakeoverCheckPlugins(this.#options.run),
 		];
-		const args = [...getCommandLine().slice(1), ...settingsOnly];
-		const {exitCode, stdout, stderr} = await this.#options.launcher.run(process.execPath, args, {timeoutMs});
+		const [node, ...args] = [...ownCommand(), ...settingsOnly];
+		const {exitCode, stdout, stderr} = await this.#options.launcher.run(node, args, {timeoutMs});
 		// The error output already includes a remedy.
 		if (exitCode !== 0)
 			throw refusedError(stderr.trim().replace(/^hekafsd: /, '') || `exit code ${exitCode}`);

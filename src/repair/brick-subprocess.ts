@@ -12,6 +12,7 @@ import {mknodat} from '../system/posix/names.ts';
 import {S_IFIFO} from '../system/posix/statx.ts';
 import {run} from '../system/subprocess/command.ts';
 import {deserializeError, type serializeError} from '../system/subprocess/launch-protocol.ts';
+import {nodeCommand} from '../system/subprocess/node-command.ts';
 
 const PROGRAM = fileURLToPath(new URL(`brick-process${extname(import.meta.url)}`, import.meta.url));
 /** Only a stalled disk takes this long for a call, or for the next chunk of a stream. */
@@ -43,7 +44,8 @@ const runProcess = async <T>(
 	signal: AbortSignal | undefined,
 ): Promise<T> => {
 	const input = JSON.stringify(call);
-	const {exitCode, stdout, stderr} = await run(process.execPath, [PROGRAM], {input, timeoutMs, signal});
+	const [node, ...args] = nodeCommand(PROGRAM);
+	const {exitCode, stdout, stderr} = await run(node, args, {input, timeoutMs, signal});
 	if (exitCode !== 0) throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${PROGRAM} failed: ${stderr.trim()}`);
 	const reply = JSON.parse(stdout) as BrickCallReply;
 	if ('failure' in reply) throw deserializeError(reply.failure);

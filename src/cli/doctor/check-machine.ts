@@ -21,6 +21,7 @@ import {readFileHead, runProbe} from './attempt.ts';
 import {hfsConfigCommand, INSTALL_GLUSTERFS, TESTED_GLUSTERFS} from './commands.ts';
 import {type CheckItem, createFinding, type Finding} from './finding.ts';
 import {type Observations} from './observations.ts';
+import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 interface MachineContext extends Pick<Observations, 'self' | 'report' | 'state'> {
 	readonly config: DaemonConfig;
@@ -252,7 +253,8 @@ const checkBrickDirectory = async function* ({
 	const disk = await statFilesystem(brickDir);
 	const {path} = disk;
 	yield* checkBrickFilesystem(disk, state);
-	const {exitCode, stderr} = await runDiagnosticCommand(process.execPath, [TRY_XATTR, path]);
+	const [node, ...args] = nodeCommand(TRY_XATTR, path);
+	const {exitCode, stderr} = await runDiagnosticCommand(node, args);
 	if (exitCode === 0) return;
 	if (exitCode !== 1) throw new Error(stderr.trim() || `cannot test ${path}`);
 	const isMount = path === brickDir && readMountTable().some(mount => mount.mountPoint.toString() === path);

@@ -10,6 +10,7 @@ import {times} from '../../system/times.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {realClock} from '../../system/util/wait.ts';
 import {type SupervisorOrder, type SupervisorResult} from './supervisor-protocol.ts';
+import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 const SUPERVISOR = fileURLToPath(
 	new URL(`lock-supervisor-process${extname(import.meta.url)}`, import.meta.url),
@@ -28,7 +29,8 @@ export class SupervisedCommand {
 	/** @param fd A descriptor that stays open until the command has ended. The command does not inherit it. */
 	constructor(argv: readonly string[], fd: number) {
 		const descendants = this.#descendants;
-		const supervisor = (this.#supervisor = spawn(process.execPath, [SUPERVISOR, ...argv], {
+		const [node, ...args] = nodeCommand(SUPERVISOR, ...argv);
+		const supervisor = (this.#supervisor = spawn(node, args, {
 			stdio: ['inherit', 'inherit', 'inherit', 'ipc', fd],
 		}));
 		descendants.child = supervisor.pid;

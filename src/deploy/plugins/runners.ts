@@ -10,6 +10,7 @@ import {enterView, locateInView, type TreeView} from './tree-view.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
 import {formatAccessProblem, getTreeSuffix} from './validator-access.ts';
 import {type UnprivilegedUser} from './validator-user.ts';
+import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 /** Content to validate. */
 export interface ValidatorJob {
@@ -216,7 +217,7 @@ const moduleArgv = (
 	user: UnprivilegedUser | undefined,
 ): string[] => [
 	...(user === undefined ? [] : ['setpriv', '--no-new-privs', '--']),
-	process.execPath,
+	...nodeCommand(),
 	'--no-warnings',
 	`--max-old-space-size=${HEAP_MAX_MIB}`,
 	// Without this flag, Node resolves /proc/PID/fd/N to the real path, which the user cannot reach.

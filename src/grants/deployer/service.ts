@@ -10,6 +10,7 @@ import {pollUntil} from '../../system/util/wait.ts';
 import {type GrantContext} from '../endpoints.ts';
 import {DisclosedError, type Grant} from '../grant.ts';
 import {type RelayMessage, SERVE_ARGUMENT} from './protocol.ts';
+import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 /** Beside the bundle of hekafsd. */
 const PROGRAM = fileURLToPath(new URL('hfs-config.js', import.meta.url));
@@ -90,7 +91,7 @@ export class CommandService {
 		// Casts: the subprocess sends nothing else.
 		const output = on(events, 'data', {close: ['end']}) as AsyncIterable<[Uint8Array]>;
 		const {TMPDIR = '/var/tmp'} = process.env;
-		const child = spawnSandboxed([...END_WITH_PARENT, ...LIMITS, process.execPath, PROGRAM, SERVE_ARGUMENT], {
+		const child = spawnSandboxed([...END_WITH_PARENT, ...LIMITS, ...nodeCommand(PROGRAM, SERVE_ARGUMENT)], {
 			env: {TMPDIR},
 			// Like a supervisor, it has to clean up, also when hekafsd stops.
 			isSupervisor: true,

@@ -5,6 +5,7 @@ import {spawnSandboxed, type SandboxedProcess} from '../../system/subprocess/san
 import {unrefClock, withTimeout} from '../../system/util/wait.ts';
 import {type ReplayEvent} from './events.ts';
 import {type ReplayReply, type ReplayBatch} from './replay-process.ts';
+import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 const PROGRAM = fileURLToPath(new URL(`replay-process${extname(import.meta.url)}`, import.meta.url));
 const EXIT_TIMEOUT_MS = 2000;
@@ -27,7 +28,7 @@ export class ReplayProcess {
 		let unregister = (): void => undefined;
 		let ready = (): void => undefined;
 		this.#ready = new Promise(resolve => (ready = resolve));
-		this.#process = spawnSandboxed([process.execPath, ...NODE_FLAGS, PROGRAM, mountpoint], {
+		this.#process = spawnSandboxed(nodeCommand(...NODE_FLAGS, PROGRAM, mountpoint), {
 			env: {},
 			onMessage: message => {
 				const reply = message as ReplayReply;

@@ -9,15 +9,12 @@ import {Errno, ignoreSystemError} from './errno.ts';
 import {close, pidfdOpen, pidfdGetfd} from './files.ts';
 import {getBufferAddress, bind, checked, cstring, type CString, nativeMemory} from './libc.ts';
 import {readStartTicks} from './process-status.ts';
+import {blockAllSignals} from './signal-mask.ts';
 
 /** linux/sched.h and asm-generic/signal.h */
 const CLONE_VM = 0x100;
 const CLONE_FILES = 0x400;
 const SIGCHLD = 17;
-const SIG_BLOCK = 0;
-const SIG_SETMASK = 2;
-/** sigset_t */
-const SIGNALS_BYTES = 128;
 /** The holder calls only one function. */
 const STACK_BYTES = 32_768;
 /** pthread_mutex_t has 40 or 48 bytes. */
@@ -30,9 +27,6 @@ const sysClone = bind<
 	(run: number | bigint, stack: number | bigint, flags: number, argument: number | bigint) => number
 >('int clone(uintptr_t run, uintptr_t stack, int flags, uintptr_t argument)');
 const sysLock = bind<(mutex: number | bigint) => number>('int pthread_mutex_lock(uintptr_t mutex)');
-const sysSigmask = bind<(how: number, set: Buffer, old: Buffer | null) => number>(
-	'int pthread_sigmask(int how, const void *set, void *old)',
-);
 
 /** The holder's stack, and the mutex on which it blocks. */
 interface HolderMemory {
@@ -60,13 +54,8 @@ export const startStateHolder = (): number => {
 	if (Number(wait) === 0) return Errno.ENOSYS;
 	holderMemory ??= allocateHolderMemory();
 	// The holder inherits the signal mask. Block everything, because a handler would run in this process's memory.
-	const previousMask = Buffer.alloc(SIGNALS_BYTES);
-	sysSigmask(SIG_BLOCK, Buffer.alloc(SIGNALS_BYTES, 0xff), previousMask);
-	const pid = checked(
-		sysClone(wait, holderMemory.stack, CLONE_VM | CLONE_FILES | SIGCHLD, holderMemory.mutex),
-	);
-	sysSigmask(SIG_SETMASK, previousMask, null);
-	return pid;
+	using _blocked = blockAllSignals();
+	return checked(sysClone(wait, holderMemory.stack, CLONE_VM | CLONE_FILES | SIGCHLD, holderMemory.mutex));
 };
 
 /**

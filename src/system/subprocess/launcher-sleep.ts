@@ -13,13 +13,14 @@ import {
 	LAUNCHER_NAME,
 	MONITOR_TARGET_VARIABLE,
 } from './launch-protocol.ts';
+import {ownCommand} from './node-command.ts';
 
 /**
  * Waits for a line on WAKE_FD, or for the death of process $1, and then executes the remaining arguments. The
  * state holder keeps that socket open after a crash, so the kernel reports the death by SIGURG. That signal is
  * ignored by default, and so cannot kill a starting process. The check of /proc covers a signal that was missed.
  */
-const SCRIPT = `trap '' INT TERM HUP
+const SCRIPT = `trap '' INT TERM HUP USR1
 parent=$1; shift
 trap 'exec "$@"' URG
 printf ${LAUNCHER_NAME} >/proc/self/comm
@@ -38,15 +39,14 @@ export const execWaitingShell = (parent: number, target: CrashMonitorTarget | un
 	if (setParentDeathSignal(constants.signals.SIGURG) < 0) return;
 	const descriptors = [0, 1, 2, CHANNEL_FD, WAKE_FD];
 	for (const fd of descriptors) setInheritable(fd, true);
-	const launcher = [process.execPath, ...process.execArgv, ...process.argv.slice(1)];
 	// The two options keep bash from reading any startup file.
 	execve(
 		'/bin/bash',
-		[LAUNCHER_NAME, '--norc', '--posix', '-c', SCRIPT, LAUNCHER_NAME, String(parent), ...launcher],
+		[LAUNCHER_NAME, '--norc', '--posix', '-c', SCRIPT, LAUNCHER_NAME, String(parent), ...ownCommand()],
 		{
 			...process.env,
 			[MONITOR_TARGET_VARIABLE]: JSON.stringify(target ?? null),
-			// child_process.fork passes the channel in these variables, and Node.js has removed them at startup.
+			// child_process passes the channel in these variables, and Node.js has removed them at startup.
 			NODE_CHANNEL_FD: String(CHANNEL_FD),
 			NODE_CHANNEL_SERIALIZATION_MODE: 'advanced',
 		},

@@ -3,7 +3,7 @@
  * mount is unresponsive, forking from hekafsd can hang its main thread, and `ps` with it (ADR-0086). The
  * launcher has no such files. It sleeps while it is idle (launcher-sleep.ts).
  */
-import {type ChildProcess, fork} from 'node:child_process';
+import {type ChildProcess, spawn} from 'node:child_process';
 import {Socket} from 'node:net';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -19,6 +19,7 @@ import {
 	type LaunchRequest,
 	WAKE_FD,
 } from './launch-protocol.ts';
+import {nodeCommand} from './node-command.ts';
 
 const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
 /** The launcher only waits and relays text, so it needs little heap. */
@@ -190,8 +191,8 @@ export class Launcher implements Disposable {
 	}
 
 	#start(): ChildProcess {
-		const child = fork(PROGRAM, [String(this.#umask)], {
-			execArgv: HEAP_FLAGS,
+		const [node, ...args] = nodeCommand(...HEAP_FLAGS, PROGRAM, String(this.#umask));
+		const child = spawn(node, args, {
 			stdio: ['ignore', 'inherit', 'inherit', 'ipc', 'pipe'],
 			serialization: 'advanced',
 		});

@@ -2,6 +2,7 @@
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {type SandboxExit, spawnSandboxed} from './sandbox.ts';
+import {nodeCommand} from './node-command.ts';
 
 const SUPERVISOR = fileURLToPath(new URL(`supervisor-process${extname(import.meta.url)}`, import.meta.url));
 
@@ -25,7 +26,7 @@ export const runSupervised = (
 	{env, input, limitMs}: {env: Readonly<Record<string, string>>; input: Uint8Array; limitMs: number},
 ): SupervisedProcess => {
 	let exit: SupervisedExit | undefined;
-	const {ended, kill} = spawnSandboxed([process.execPath, SUPERVISOR, String(limitMs), program], {
+	const {ended, kill} = spawnSandboxed(nodeCommand(SUPERVISOR, String(limitMs), program), {
 		env,
 		input,
 		isSupervisor: true,
