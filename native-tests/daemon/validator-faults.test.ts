@@ -8,7 +8,7 @@ import {type ExecutionContext} from 'ava';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath} from '../support/programs.ts';
-import {soakTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -235,6 +235,38 @@ soakTest(NEEDS, 'unusable plugin files are skipped with a reason, which --check-
 		folder.remove(name);
 	t.like(await check(), {exitCode: 0, stderr: ''});
 	t.regex((await check()).stdout, /^validator +common\.js +c\/\*$/m);
+});
+
+nativeTest(NEEDS, "control characters in a plugin's name are escaped in all output", async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	const [raw, escaped] = ['a\u001B[1m\tb\nc', String.raw`a\x1b[1m\x09b\x0ac`];
+	folder.file(`${raw}.sh`, '#!/bin/sh\n# hekafs-paths: checked\nexit 1\n', 0o755);
+	folder.file(`hooks.d/${raw}`, '#!/bin/sh\n# hekafs-paths: hooked\n', 0o755);
+	const check = async () =>
+		daemon.exec([process.execPath, ...hekafsd(daemon), '--plugins', folder.directory, '--check-config']);
+	const valid = await check();
+	folder.file(`${raw}.open`, '#!/bin/sh\n# hekafs-paths: other\n', 0o777);
+	const running = await daemon.start(folder.flags);
+	await waitForLog(running, /^(?=.*loaded for checked)(?=.*loaded for hooked)/s);
+	t.regex((await write(daemon, 'checked', 'x')).stderr, /Operation canceled/);
+	t.is((await write(daemon, 'free', 'x')).exitCode, 0, 'the paths of the unusable validator are known');
+	t.is((await daemon.hfs('run-hook', escaped)).exitCode, 0);
+	const outputs: Record<string, string> = {
+		valid: valid.stdout,
+		invalid: (await check()).stderr,
+		log: running.output(),
+	};
+	for (const name of ['reason', 'rejected', 'metrics'])
+		outputs[name] = (await daemon.shell(`cat "$1"/.hekafs/${name}`)).stdout;
+	for (const command of ['status', 'plugins']) outputs[command] = (await daemon.hfs(command)).stdout;
+	for (const [name, text] of Object.entries(outputs)) {
+		t.true(
+			text.includes(name === 'metrics' ? escaped.replaceAll('\\', '\\\\') : escaped),
+			`${name}: ${text}`,
+		);
+		t.notRegex(text, /(?![\t\n])\p{Cc}|\tb/u, name);
+	}
 });
 
 const hekafsd = (daemon: LocalDaemon): string[] => [hekafsdPath, ...daemon.flags()];

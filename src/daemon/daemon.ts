@@ -34,6 +34,7 @@ import {checkTakeover} from '../migrate/state-directory.ts';
 import {loadHandover} from './reexec.ts';
 import {realClock, startInterval, unrefClock} from '../system/util/wait.ts';
 import {ownCommand} from '../system/subprocess/node-command.ts';
+import {escapeControls} from '../system/util/terminal-text.ts';
 
 /**
  * Checks the kernel, root and /dev/fuse before anything is changed.
@@ -177,13 +178,13 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	if (problems.length > 0)
 		throw new HekafsError(
 			'HEKAFS_USAGE',
-			`invalid plugins in ${directory}:\n${problems.map(({name, problem}) => `  ${name}: ${problem}`).join('\n')}`,
+			`invalid plugins in ${directory}:\n${problems.map(({name, problem}) => escapeControls(`  ${name}: ${problem}`)).join('\n')}`,
 			{remedy: 'Fix them, or move them out of the directory. See docs/guides/PLUGINS.md.'},
 		);
 	const formatLine =
 		(kind: string) =>
 		({name, patterns}: {name: string; patterns: readonly string[]}): string =>
-			`${kind.padEnd(WIDTH.kind)} ${name.padEnd(WIDTH.name)} ${patterns.join(' ')}\n`;
+			`${kind.padEnd(WIDTH.kind)} ${name.padEnd(WIDTH.name)} ${escapeControls(patterns.join(' '))}\n`;
 	return [...all.map(formatLine('validator')), ...hooks.all.map(formatLine('hook'))].join('');
 };
 

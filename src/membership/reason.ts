@@ -4,6 +4,7 @@
  */
 import {type NodeUuid} from './ids.ts';
 import {type ReasonCode} from './catalogue.ts';
+import {escapeControls} from '../system/util/terminal-text.ts';
 
 /** Maximum length of a text or remedy. A status report with a longer one is rejected. */
 export const MAX_REASON_LENGTH = 2000;
@@ -49,7 +50,9 @@ export interface Reason {
 
 /**
  * Formats one line of the `reason` file: code, text and remedy, separated by tabs. Tabs and newlines within them
- * become spaces.
+ * become spaces, and other control characters are escaped.
  */
 export const formatReason = (reason: Reason): string =>
-	[reason.code, reason.text, reason.remedy].map(part => part.replaceAll(/[\t\n\r]/g, ' ')).join('\t');
+	[reason.code, reason.text, reason.remedy]
+		.map(part => escapeControls(part.replaceAll(/[\t\n\r]/g, ' ')))
+		.join('\t');

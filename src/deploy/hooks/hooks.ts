@@ -2,7 +2,6 @@
  * Loads and runs the hooks of a folder, and reloads them when their files change.
  */
 import {stat} from 'node:fs/promises';
-import {join} from 'node:path';
 import {isDeepStrictEqual} from 'node:util';
 import pLimit from 'p-limit';
 import {type PluginsReport} from '../../membership/report.ts';
@@ -24,6 +23,7 @@ import {decodePath, filterStamps, identifyRelease, HookSchedule, type FileStamps
 import {type HookStateStore, type SavedHookState} from './hook-state.ts';
 import {HookTurn, type TurnPeers} from './hook-turn.ts';
 import {verifyBeforeStart} from '../plugins/trusted-path.ts';
+import {toPluginPath} from '../plugins/name.ts';
 
 interface HookSettings {
 	readonly patterns: readonly string[];
@@ -528,7 +528,7 @@ export class Hooks {
 		this.#unusable = await Promise.all(
 			this.problems.map(async each => ({
 				...each,
-				patterns: await readIntendedPatterns(join(this.#options.directory, each.name)),
+				patterns: await readIntendedPatterns(toPluginPath(this.#options.directory, each.name)),
 			})),
 		);
 		return changed;

@@ -10,10 +10,12 @@ import {type SettingsRead} from '../../system/util/settings.ts';
 import {hasPathsSetting, parseCommandPatterns, parseHeaderSettings} from './header.ts';
 import {checkFirstLine} from './interpreter.ts';
 import {resolveTrustedPath} from './trusted-path.ts';
+import {toPluginName} from './name.ts';
+import {escapeControls} from '../../system/util/terminal-text.ts';
 
 /** A validator or hook that passed the ownership check. */
 export interface PluginFile {
-	/** File name; unique in its folder. */
+	/** From `toPluginName`; unique in its folder. */
 	readonly name: string;
 	/** The entry in the folder, which may be a symbolic link. Pass it to `verifyBeforeStart` to get the path to execute. */
 	readonly file: string;
@@ -150,15 +152,17 @@ export const scanPluginFolder = async (directory: string, allowModules = true): 
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {files, problems};
 		return {files, problems: [{name: directory, problem: `cannot be read: ${String(error)}`}]};
 	}
+	const addProblem = (name: string, problem: string): void =>
+		void problems.push({name: toPluginName(name), problem: escapeControls(problem)});
 	for (const name of names) {
 		if (isHiddenOrBackup(name)) continue;
 		try {
 			const entry = await inspectEntry(directory, name, allowModules);
 			if (entry === undefined) continue;
-			if ('problem' in entry) problems.push(entry);
-			else files.push(entry);
+			if ('problem' in entry) addProblem(name, entry.problem);
+			else files.push({...entry, name: toPluginName(name)});
 		} catch (error) {
-			problems.push({name, problem: `cannot be read: ${String(error)}`});
+			addProblem(name, `cannot be read: ${String(error)}`);
 		}
 	}
 	return {files, problems};

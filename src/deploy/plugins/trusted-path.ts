@@ -3,6 +3,7 @@ import {type Stats} from 'node:fs';
 import {lstat, readlink} from 'node:fs/promises';
 import {dirname, isAbsolute, join} from 'node:path';
 import {withTimeout} from '../../system/util/wait.ts';
+import {escapeControls} from '../../system/util/terminal-text.ts';
 
 export interface TrustedPath {
 	/** Absolute, without symbolic links. Execute this path, not the one that was passed in. */
@@ -93,9 +94,11 @@ export const resolveTrustedPath = async (path: string): Promise<TrustedPath | {r
 export const verifyBeforeStart = async (
 	file: string,
 	timeoutMs: number,
-): Promise<TrustedPath | {readonly problem: string}> =>
-	withTimeout(
+): Promise<TrustedPath | {readonly problem: string}> => {
+	const result = await withTimeout(
 		resolveTrustedPath(file).catch((error: unknown) => ({problem: `cannot be read: ${String(error)}`})),
 		timeoutMs,
 		() => ({problem: `checking ${file} took longer than ${timeoutMs / 1000} s`}),
 	);
+	return 'problem' in result ? {problem: escapeControls(result.problem)} : result;
+};

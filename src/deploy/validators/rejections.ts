@@ -1,5 +1,6 @@
 /** The most recent rejections on this node, for `.hekafs/rejected`. */
 import {escapePath} from '../../store/journal/log.ts';
+import {escapeControls} from '../../system/util/terminal-text.ts';
 
 const MAX_REJECTIONS = 100;
 /** Users control the length of paths, and all files in `.hekafs` share one fixed-size status buffer. */
@@ -58,7 +59,7 @@ export class RecentRejections {
 	get text(): string {
 		const lines = this.#recent.map(
 			({timeMs, path, validator, message}) =>
-				`${[new Date(timeMs).toISOString(), escapePath(path), validator, message].join('\t')}\n`,
+				`${[new Date(timeMs).toISOString(), escapePath(path), validator, escapeControls(message)].join('\t')}\n`,
 		);
 		let bytes = 0;
 		const tooOld = lines.findLastIndex(line => (bytes += Buffer.byteLength(line)) > TEXT_MAX_BYTES);

@@ -1,10 +1,11 @@
 /** Finds the paths of a validator that cannot be loaded, so that they do not go unchecked. */
 import {readdir} from 'node:fs/promises';
-import {extname, isAbsolute, join} from 'node:path';
+import {extname, isAbsolute} from 'node:path';
 import {checkPatterns} from '../../system/util/globs.ts';
 import {isIgnored, MODULE_EXTENSIONS, readHeader} from '../plugins/folder.ts';
 import {hasPathsSetting, parseCommandPatterns, parseHeaderSettings} from '../plugins/header.ts';
 import {type ValidatorRunner} from '../plugins/runners.ts';
+import {toPluginName, toPluginPath} from '../plugins/name.ts';
 
 const EVERYTHING = ['**', '**/'];
 
@@ -39,7 +40,7 @@ const readDeclaredPatterns = async (file: string): Promise<readonly string[] | u
 /**
  * Returns the patterns that an unusable validator declares or had when it was last loaded; all paths if it has some
  * that cannot be determined. Never rejects.
- * @param name Of a file in `directory`; or the path of the directory, which stands for all its files.
+ * @param name Of a plugin in `directory`; or the path of the directory, which stands for all its files.
  * @param previous The patterns that were last known under this name.
  */
 export const findUnusablePatterns = async (
@@ -50,13 +51,15 @@ export const findUnusablePatterns = async (
 	const names = isAbsolute(name)
 		? await readdir(directory, {withFileTypes: true}).then(
 				entries =>
-					entries.filter(each => !each.isDirectory() && !isIgnored(each.name)).map(each => each.name),
+					entries
+						.filter(each => !each.isDirectory() && !isIgnored(each.name))
+						.map(each => toPluginName(each.name)),
 				() => undefined,
 			)
 		: [name];
 	const fallback = previous.length > 0 ? previous : EVERYTHING;
 	const declared = await Promise.all(
-		(names ?? []).map(async each => (await readDeclaredPatterns(join(directory, each))) ?? fallback),
+		(names ?? []).map(async each => (await readDeclaredPatterns(toPluginPath(directory, each))) ?? fallback),
 	);
 	return [...new Set([...previous, ...(names === undefined ? fallback : declared.flat())])];
 };
