@@ -19,22 +19,31 @@ import {
 import {OPCODE} from './wire/abi.ts';
 import {RequestBuffer} from './wire/request.ts';
 import {Errno} from '../system/posix/errno.ts';
+import {times} from '../system/times.ts';
 
 /** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
 const PARKED_MAX = 4096;
 /** The header, and fuse_lk_in or the name of a LOOKUP. */
 const SLOT_BYTES = 320;
 
-/** Bounds of the poller's exponential backoff. Releasing a lock on this node wakes the poller immediately. */
+/** Bounds of the poller's exponential backoff. A new request, or a release on this node, wakes the poller immediately. */
 const FIRST_PAUSE_MS = 1;
-const LONGEST_PAUSE_MS = 50;
+const SHORT_WAIT_PAUSE_MS = 50;
+/** Every attempt is a request to a brick, so the pause grows further, while it prolongs no wait by more than this share. */
+const PAUSE_SHARE = 0.01;
 
 /** Shared fields: the poller's slot plus one (0 if there is no poller), and a counter of wake-ups. */
 const POLLER = 0;
 const WAKEUPS = 1;
 /** Never changes, so Atomics.wait on it is a plain sleep. */
 const SLEEP_FIELD = 2;
+/** The union of `getInodeBit` for the parked requests. If a race drops a bit, the next attempt merely comes after the pause. */
+const INODES = 3;
 const FIELD_COUNT = 4;
+/** In fuse_in_header. */
+const NODEID_OFFSET = 16;
+
+const getInodeBit = (nodeid: number): number => 1 << (nodeid % 32);
 
 export interface LockWaitBuffers {
 	readonly parked: QueueBuffers;
@@ -97,9 +106,13 @@ export class LockWaits {
 		this.#slot = slot;
 	}
 
-	/** Wakes the poller if the request that just finished may have released a lock. */
-	notifyFinished(opcode: number): void {
+	/** Wakes the poller if the request that just finished may have released a lock for which a client waits. */
+	notifyFinished(opcode: number, nodeid: number): void {
 		if (this.parked.count === 0 || !RELEASING_OPCODES.has(opcode)) return;
+		if ((Atomics.load(this.#shared, INODES) & getInodeBit(nodeid)) !== 0) this.#wakePoller();
+	}
+
+	#wakePoller(): void {
 		Atomics.add(this.#shared, WAKEUPS, 1);
 		Atomics.notify(this.#shared, WAKEUPS);
 	}
@@ -127,6 +140,8 @@ export class LockWaits {
 			if (evicted === undefined) return false;
 			sendError(evicted.uniqueLow, evicted.uniqueHigh, Errno.ENOLCK);
 		}
+		Atomics.or(this.#shared, INODES, getInodeBit(memory.readUInt32LE(NODEID_OFFSET)));
+		if (Atomics.load(this.#shared, POLLER) !== this.#slot + 1) this.#wakePoller();
 		return true;
 	}
 
@@ -143,24 +158,40 @@ export class LockWaits {
 		while (shouldPoll() && Atomics.compareExchange(shared, POLLER, 0, this.#slot + 1) === 0) {
 			for (let pauseMs = FIRST_PAUSE_MS; shouldPoll();) {
 				const before = Atomics.load(shared, WAKEUPS);
-				const progress = this.#retryAll(into, attempt);
-				const woken = Atomics.wait(shared, WAKEUPS, before, pauseMs) !== 'timed-out';
-				pauseMs = progress || woken ? FIRST_PAUSE_MS : Math.min(pauseMs * 2, LONGEST_PAUSE_MS);
+				const {progress, shortestWaitMs} = this.#retryAll(into, attempt);
+				const limitMs = Math.min(
+					Math.max(SHORT_WAIT_PAUSE_MS, PAUSE_SHARE * shortestWaitMs),
+					times.lockPollMs,
+				);
+				let woken = false;
+				// In steps, because a reload waits for the poller.
+				for (let leftMs = pauseMs; leftMs > 0 && !woken && shouldPoll(); leftMs -= SHORT_WAIT_PAUSE_MS)
+					woken =
+						Atomics.wait(shared, WAKEUPS, before, Math.min(leftMs, SHORT_WAIT_PAUSE_MS)) !== 'timed-out';
+				pauseMs = progress || woken ? FIRST_PAUSE_MS : Math.min(pauseMs * 2, limitMs);
 			}
 			Atomics.store(shared, POLLER, 0);
 		}
 	}
 
-	/** Makes as many attempts as there are parked requests, round-robin by user. Returns whether any got a reply. */
-	#retryAll(into: Buffer, attempt: (dequeued: DequeuedRequest) => boolean): boolean {
+	/**
+	 * Makes as many attempts as there are parked requests, round-robin by user.
+	 * @returns Whether any got a reply, and how long the newest one has waited.
+	 */
+	#retryAll(into: Buffer, attempt: (dequeued: DequeuedRequest) => boolean) {
 		let progress = false;
+		let shortestWaitMs = Infinity;
+		let inodes = 0;
 		for (let remaining = this.parked.count; remaining > 0; remaining--) {
 			const dequeued = this.parked.pop(into, this.#lastUid);
 			if (dequeued === undefined) break;
 			this.#lastUid = dequeued.uid;
+			inodes |= getInodeBit(into.readUInt32LE(NODEID_OFFSET));
+			shortestWaitMs = Math.min(shortestWaitMs, (this.#control.now() - dequeued.readAtMs) >>> 0);
 			if (attempt(dequeued)) progress = true;
 		}
-		return progress;
+		Atomics.store(this.#shared, INODES, inodes);
+		return {progress, shortestWaitMs};
 	}
 
 	/**

@@ -313,7 +313,7 @@ class ServingThread {
 		}
 		if (mayReply) this.#deliver(result);
 		else this.#undo(result);
-		this.#lockWaits.notifyFinished(opcode);
+		this.#lockWaits.notifyFinished(opcode, this.#request.nodeid);
 		return true;
 	}
 

@@ -96,6 +96,10 @@ export const times = {
 	lockLeaseMs: unresponsiveGraceMs,
 	/** The time between SIGTERM and SIGKILL for that command. */
 	lockGraceMs,
+	/** A hekafsd that is silent for this long after it has confirmed a lock is killed. The command has ended by then. */
+	lockHangMs: unresponsiveGraceMs + lockGraceMs + tickMs,
+	/** How often a standby asks for the lock, and the longest pause between the attempts of any other waiter. */
+	lockPollMs: tickMs / 2,
 	/**
 	 * How long the next holder waits if the previous one has not released the lock. A client can confirm a lock until its
 	 * kernel has noticed a partition, and SIGKILL may come a tick late.

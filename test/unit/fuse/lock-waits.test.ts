@@ -1,8 +1,10 @@
+import {mock} from 'node:test';
 import test from 'ava';
 import {ControlBlock, createControlBuffer} from '../../../src/fuse/control.ts';
 import {createLockWaitBuffers, LockWaits} from '../../../src/fuse/lock-waits.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
+import {times} from '../../../src/system/times.ts';
 
 const ROOT = 0;
 const ALICE = 1000;
@@ -58,6 +60,52 @@ test("retries all of one user's waits in order", t => {
 		attempts.map(({id}) => id),
 		[0, 1, 2, 0, 1, 2, 0, 1, 2],
 	);
+});
+
+/**
+ * Polls for a request on inode 7 without sleeping, and returns the last of twenty pauses between the attempts, in ms.
+ * During each attempt, another worker can close the inode `released`, or park the request as a new one.
+ */
+const measurePause = (
+	waitedMs: number,
+	{released, isNew = false}: {released?: number; isNew?: boolean} = {},
+): number => {
+	const control = new ControlBlock(createControlBuffer(2));
+	const buffers = createLockWaitBuffers();
+	const [poller, other] = [new LockWaits(control, buffers, 0), new LockWaits(control, buffers, 1)];
+	const memory = Buffer.alloc(88);
+	memory.writeUInt32LE(7, 16);
+	const request = {memory, length: memory.length, opcode: OPCODE.SETLKW, uniqueLow: 1, uniqueHigh: 0};
+	const park = (waits: LockWaits): void =>
+		void waits.park(request, ROOT, (control.now() - waitedMs) | 0, () => undefined);
+	const pauses: number[] = [];
+	const {wait} = Atomics;
+	const mocked = mock.method(Atomics, 'wait', (array: Int32Array, at: number, value: number, ms: number) => {
+		const result = wait(array, at, value, 0);
+		if (result === 'timed-out') pauses.push(pauses.pop()! + ms);
+		return result;
+	});
+	park(poller);
+	poller.poll(Buffer.alloc(256), () => {
+		if (pauses.push(0) > 20) return true;
+		park(isNew ? other : poller);
+		if (released !== undefined) other.notifyFinished(OPCODE.RELEASE, released);
+		return false;
+	});
+	mocked.mock.restore();
+	return Math.floor(pauses.at(-2)! / 10) * 10;
+};
+
+test('a long wait for a lock polls rarely, but at once after a release of its file or a new request', t => {
+	t.deepEqual(
+		[0, 20_000, 3_600_000].map(waitedMs => measurePause(waitedMs)),
+		[50, 200, times.lockPollMs],
+	);
+	t.deepEqual(
+		[7, 8].map(nodeid => measurePause(3_600_000, {released: nodeid})),
+		[0, times.lockPollMs],
+	);
+	t.is(measurePause(3_600_000, {isNew: true}), 0);
 });
 
 test('a full table evicts from the user with the most waits', t => {
