@@ -40,6 +40,7 @@ import {type DaemonConfig} from './settings/config.ts';
 import {notJoinedReason} from '../cluster/trust/context.ts';
 import {chooseOwnAddress, determineFamily} from './identity.ts';
 import {createBatches, createBrickReceiver, createInspectSender} from '../cluster/seeds.ts';
+import {type Launcher} from '../system/subprocess/launcher.ts';
 
 /** What exists before the parts are created. */
 export interface Prerequisites {
@@ -49,6 +50,7 @@ export interface Prerequisites {
 	readonly keys: KeyStore;
 	readonly lockCheck: LockCheckStore;
 	readonly reloader: Reloader;
+	readonly launcher: Pick<Launcher, 'watchForHang'>;
 	readonly log: (text: string) => void;
 }
 
@@ -181,7 +183,7 @@ export class Components {
 	 * @throws As `mountOverlay`.
 	 */
 	async mount(handover: OverlayHandover | undefined): Promise<Overlay> {
-		const {settings, log} = this.#given;
+		const {settings, launcher, log} = this.#given;
 		const {node, loop, store, repair, cluster} = this;
 		const isCluster = settings.backend.kind === 'gluster';
 		this.#overlay = await mountOverlay({
@@ -211,6 +213,7 @@ export class Components {
 			onDisconnect: () => {
 				if (loop.isSteady) loop.requestTick();
 			},
+			onLockConfirmation: () => launcher.watchForHang(),
 			onProblem: log,
 		});
 		store.attach(this.#overlay, {

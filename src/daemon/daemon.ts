@@ -226,7 +226,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 	// one.
 	if (reloadHandover !== undefined) startKeepAlive();
 	const onMounted = crashTakeover.startHolder.bind(crashTakeover);
-	let daemon = await startDaemon(config, reloader, onMounted, handover);
+	let daemon = await startDaemon(config, {reloader, launcher}, onMounted, handover);
 	crashTakeover.startStableTimer();
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
@@ -244,7 +244,7 @@ const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<
 		writeToStderr('hekafsd: this node has a new UUID or address family; restarting to use it\n');
 		crashTakeover.stop();
 		await daemon.stop();
-		daemon = await startDaemon(config, reloader, onMounted);
+		daemon = await startDaemon(config, {reloader, launcher}, onMounted);
 		reloader.setDaemon(daemon);
 		reason = await Promise.race([signalled, daemon.closed]);
 	}

@@ -9,7 +9,6 @@ import {LocalMount} from '../heal/local-mount.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
 import {type HealSummary} from '../heal/ports.ts';
-import {type Reloader} from '../cluster/api/control-handlers.ts';
 import {KeyStore} from '../membership/keys/key-store.ts';
 import {findBoundUuid} from '../cluster/identity/bound-uuid.ts';
 import {archiveIdentity, isIdentityResetRequested} from '../cluster/identity/reset-identity.ts';
@@ -20,7 +19,7 @@ import {type OverlayHandover} from '../overlay/handover/saved-state.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {identifyProcess, isRunning} from '../system/posix/process-status.ts';
-import {Components} from './compose.ts';
+import {Components, type Prerequisites} from './compose.ts';
 import {DaemonListener} from './listener.ts';
 import {type DaemonConfig} from './settings/config.ts';
 import {pollUntil, realClock, sleep} from '../system/util/wait.ts';
@@ -262,7 +261,7 @@ const stop = async ({config, components, overlay, listener}: MountedDaemon): Pro
  */
 export const startDaemon = async (
 	config: DaemonConfig,
-	reloader: Reloader,
+	{reloader, launcher}: Pick<Prerequisites, 'reloader' | 'launcher'>,
 	onMounted: (layout: OverlayLayout, generation: number) => Promise<void>,
 	handover?: DaemonHandover,
 ): Promise<Daemon> => {
@@ -274,7 +273,16 @@ export const startDaemon = async (
 	debug('node %s, %o', self, config);
 	if (config.backend.kind === 'gluster') for (const text of checkTimeouts(config)) log(`warning: ${text}`);
 	const lockCheck = openLockCheckStore(config.run, handover !== undefined);
-	const components = new Components({settings: config, self, stateStore, keys, reloader, lockCheck, log});
+	const components = new Components({
+		settings: config,
+		self,
+		stateStore,
+		keys,
+		reloader,
+		launcher,
+		lockCheck,
+		log,
+	});
 	const {gluster, node, store, cluster} = components;
 	stack.add(() => void node.tasks.stop());
 	stack.add(() => store.counter.undo());

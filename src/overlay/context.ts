@@ -40,6 +40,8 @@ export interface ThreadContextParts {
 	readonly lease: LeaseClient;
 	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
+	/** Called when a holder repeats its flock(2). */
+	readonly onLockConfirmation?: (() => void) | undefined;
 	readonly dirtyQueue: DirtyQueue;
 	/** Maps a node ID to the inode number in the backing filesystem. */
 	readonly inoOf: (nodeid: number) => bigint;
@@ -60,6 +62,7 @@ export class ThreadContext {
 	readonly lease: LeaseClient;
 	readonly dirtyQueue: DirtyQueue;
 	readonly inoOf: (nodeid: number) => bigint;
+	readonly onLockConfirmation: ThreadContextParts['onLockConfirmation'];
 	/** Scratch `struct statx` with the attributes for the current reply. */
 	readonly statx = Buffer.alloc(STATX_SIZE);
 	/**
@@ -99,6 +102,7 @@ export class ThreadContext {
 		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
 		this.inoOf = parts.inoOf;
+		this.onLockConfirmation = parts.onLockConfirmation;
 	}
 
 	/**

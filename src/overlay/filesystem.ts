@@ -78,6 +78,8 @@ export interface FilesystemOptions extends Pick<RecordingParts, 'history' | 'flu
 	readonly isResent: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly onDisconnect: () => void;
+	/** As in `ThreadContextParts`. */
+	readonly onLockConfirmation?: () => void;
 	/** As in `GuardOptions`. */
 	readonly beforeSlowCall?: () => void;
 	/** Returns `Caller.pid` of this thread's current request. */
@@ -320,6 +322,7 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		guard,
 		lease,
 		checkLinkedWrite,
+		onLockConfirmation: options.onLockConfirmation,
 	});
 	const inoOf = (nodeid: number): bigint =>
 		nodeid === ROOT_NODEID ? root.ino : options.tables.inoOf(nodeid);

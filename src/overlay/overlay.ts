@@ -84,6 +84,8 @@ export interface OverlayOptions {
 	readonly onControl: (command: string) => void;
 	/** Called when a request finds that the mount has lost a server or has died. */
 	readonly onDisconnect?: () => void;
+	/** Called when a client asks whether it still holds its lock. */
+	readonly onLockConfirmation?: () => void;
 	/** Called with a log message about a bug, a dead thread or a lost lock. */
 	readonly onProblem?: (problem: string) => void;
 }
@@ -565,6 +567,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 			const message = posted as WorkerMessage;
 			if (message.kind === 'control') onControl(message.command);
 			else if (message.kind === 'disconnected') onDisconnect?.();
+			else if (message.kind === 'lock-confirmation') options.onLockConfirmation?.();
 			else if (message.kind === 'validation')
 				handleValidationMessage(options.validation!, removedFiles, notifier, message.message);
 			else if (message.kind === 'history') {

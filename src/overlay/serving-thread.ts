@@ -12,8 +12,8 @@ import {callMainThread, fetchFromMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
-/** Rate limit for disconnect messages, since a request that waits for a new mount retries repeatedly. */
-const DISCONNECT_REPORT_INTERVAL_MS = 200;
+/** Rate limit for events that clients can repeat at will, or that a request raises on each retry. */
+const REPORT_INTERVAL_MS = 200;
 /** Room for the attributes of a file, besides its content. */
 const RECORD_MAX_BYTES = 1 << 17;
 
@@ -29,7 +29,15 @@ const findInode = (ino: bigint): InodeFate | undefined =>
 	fetchFromMainThread((user.historyFileLimitBytes ?? 0) + RECORD_MAX_BYTES, reply =>
 		post({kind: 'find-inode', ino, reply}),
 	) as InodeFate | undefined;
-let disconnectReportedMs = -Infinity;
+const createReporter = (message: WorkerMessage): (() => void) => {
+	let reportedMs = -Infinity;
+	return () => {
+		const nowMs = performance.now();
+		if (nowMs - reportedMs < REPORT_INTERVAL_MS) return;
+		reportedMs = nowMs;
+		post(message);
+	};
+};
 // Callers must not get the daemon's own supplementary groups.
 setThreadGroups([]);
 serve(
@@ -67,12 +75,8 @@ serve(
 				? undefined
 				: {fileLimitBytes: user.historyFileLimitBytes, send: recorded => post({kind: 'history', recorded})},
 		onControl: command => post({kind: 'control', command}),
-		onDisconnect: () => {
-			const nowMs = performance.now();
-			if (nowMs - disconnectReportedMs < DISCONNECT_REPORT_INTERVAL_MS) return;
-			disconnectReportedMs = nowMs;
-			post({kind: 'disconnected'});
-		},
+		onDisconnect: createReporter({kind: 'disconnected'}),
+		onLockConfirmation: createReporter({kind: 'lock-confirmation'}),
 	}),
 	(opcode, errno, uid) => tables.failures.record(opcode, errno, uid),
 );

@@ -37,5 +37,7 @@ export type WorkerMessage =
 	| {readonly kind: 'find-inode'; readonly ino: bigint; readonly reply: ValueReply}
 	| {readonly kind: 'validation'; readonly message: ValidationMessage}
 	| {readonly kind: 'history'; readonly recorded: RecordedChanges}
+	/** A client has asked whether it still holds its lock, as `hfs_config lock` does every second. */
+	| {readonly kind: 'lock-confirmation'}
 	/** A request found that the mount has lost a server or has died. */
 	| {readonly kind: 'disconnected'};

@@ -77,12 +77,14 @@ export const lockOperations = (ctx: ThreadContext): LockOperations => {
 		const {fh} = lock;
 		const operation = FLOCK_OPERATIONS.get(lock.type) ?? LOCK.UN;
 		// A repeated request only confirms the lock. It must not wait for a grace period, or fail and release the lock.
-		if (handles.peek(fh)?.flock === operation)
+		if (handles.peek(fh)?.flock === operation) {
+			ctx.onLockConfirmation?.();
 			return guard.read(generation => {
 				const confirmed = reopener.confirmLocks(fh, generation);
 				if (confirmed === 0) held.setLockedBy(fh, lock.request);
 				return confirmed || 1;
 			});
+		}
 		return guard.read(generation =>
 			changeLock(fh, generation, caller, lock, fd => {
 				const before = held.getFlock(fh);

@@ -31,6 +31,8 @@ export interface CrashMonitorTarget {
 
 export type LaunchRequest =
 	| {readonly kind: 'guard'; readonly guarded: CrashMonitorTarget | undefined}
+	/** Restarts the watchdog of that hekafsd, or stops it. */
+	| {readonly kind: 'watchdog'; readonly hekafsd: ProcessIdentity | undefined}
 	| {
 			readonly kind: 'run';
 			readonly id: number;

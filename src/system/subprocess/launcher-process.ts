@@ -15,6 +15,7 @@ import {
 	MONITOR_TARGET_VARIABLE,
 	serializeError,
 } from './launch-protocol.ts';
+import {startHangWatchdog} from './hang-watchdog.ts';
 
 const OOM_SCORE = '/proc/self/oom_score_adj';
 const EXEMPT = '-1000';
@@ -76,6 +77,8 @@ const monitor = (target: CrashMonitorTarget | undefined): void => {
 	stopCrashMonitor = target && startCrashMonitor(target, killSubprocesses);
 };
 
+let stopWatchdog: (() => void) | undefined;
+
 const sleep = async (): Promise<void> => {
 	// Import lazily, since only this needs the native bindings.
 	const {execWaitingShell} = await import('./launcher-sleep.ts');
@@ -88,6 +91,10 @@ process.on('message', (request: LaunchRequest) => {
 	switch (request.kind) {
 		case 'guard':
 			monitor(request.guarded);
+			break;
+		case 'watchdog':
+			stopWatchdog?.();
+			stopWatchdog = request.hekafsd && startHangWatchdog(request.hekafsd);
 			break;
 		case 'sleep':
 			void sleep();
@@ -112,6 +119,8 @@ process.on('message', (request: LaunchRequest) => {
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
 // This process then exits by itself, once the state holder and all subprocesses are gone.
 process.on('disconnect', killSubprocesses);
+// After a reload, the process has a new launcher.
+process.on('disconnect', () => stopWatchdog?.());
 
 // Cast: `execWaitingShell` has written the variable.
 const savedTarget = JSON.parse(process.env[MONITOR_TARGET_VARIABLE] ?? 'null') as CrashMonitorTarget | null;

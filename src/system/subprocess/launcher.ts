@@ -20,6 +20,8 @@ import {
 	WAKE_FD,
 } from './launch-protocol.ts';
 import {nodeCommand} from './node-command.ts';
+import {identifyProcess, type ProcessIdentity} from '../posix/process-status.ts';
+import {times} from '../times.ts';
 
 const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
 /** The launcher only waits and relays text, so it needs little heap. */
@@ -31,6 +33,8 @@ const EXIT_TIMEOUT_MS = 500;
 const RESTART_DELAY_MS = 500;
 /** The launcher sleeps after this time without a subprocess. Waking it takes as long as starting Node.js. */
 const IDLE_MS = 8000;
+/** The watchdog stops this long after the last confirmation of a lock, and so before the launcher sleeps. */
+const WATCHED_MS = 3 * times.tickMs;
 const LAUNCHER_EXITED = 'the launcher process exited';
 
 interface PendingCommand {
@@ -60,10 +64,12 @@ export class Launcher implements Disposable {
 	readonly #sandboxed = new Map<number, SandboxCallbacks>();
 	#child: ChildProcess | undefined;
 	#monitorTarget: CrashMonitorTarget | undefined;
+	readonly #self = identifyProcess(process.pid);
 	#lastId = 0;
 	#state: LauncherState = {kind: 'awake'};
 	readonly #idleMs: number | undefined;
 	#idleTimer: NodeJS.Timeout | undefined;
+	#watchTimer: NodeJS.Timeout | undefined;
 	/** Saved at startup, because hekafsd's umask is 0 once the overlay is mounted. */
 	// oxlint-disable-next-line typescript/no-deprecated -- there is no other way to read it, and no other thread runs yet
 	readonly #umask = process.umask();
@@ -131,6 +137,16 @@ export class Launcher implements Disposable {
 	startCrashMonitor(guarded: CrashMonitorTarget): void {
 		this.#monitorTarget = guarded;
 		this.#sender()({kind: 'guard', guarded});
+	}
+
+	/** Has the launcher kill this process if it hangs during the next seconds (hang-watchdog.ts). */
+	watchForHang(): void {
+		// Starting a launcher can itself hang.
+		const send = (hekafsd: ProcessIdentity | undefined): void =>
+			this.#child && this.#send(this.#child, {kind: 'watchdog', hekafsd});
+		send(this.#self);
+		clearTimeout(this.#watchTimer);
+		this.#watchTimer = setTimeout(() => send(undefined), WATCHED_MS).unref();
 	}
 
 	/**
