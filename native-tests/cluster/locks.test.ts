@@ -420,6 +420,31 @@ nativeTest(
 	},
 );
 
+for (const isRestarted of [true, false])
+	soakTest(
+		NEEDS,
+		`a standby starts if the leader's hekafsd hangs, and is ${isRestarted ? 'then' : 'never'} restarted`,
+		async t => {
+			const cluster = await threeServers(t);
+			const [h1, h2] = [cluster.host(1), cluster.host(2)];
+			await h1.run(['mkdir', `${ROOT}/locks-${++directories}`]);
+			const leader = await startCandidate(t, h1);
+			await leader.waitForOutput(/leads/);
+			const standby = await startCandidate(t, h2);
+			await standby.waitForOutput(/is locked; waiting/);
+			const hungAt = Date.now() / 1000;
+			cluster.daemon(h1).signal('SIGSTOP');
+			await waitFor(() => cluster.readDaemonOutput(h1).includes('killing it'), {
+				what: 'the hung hekafsd is killed',
+			});
+			if (isRestarted) await cluster.start(h1);
+			await standby.waitForOutput(/leads/);
+			t.log(`the standby started after ${Math.round(listLeadingTimes(standby)[0]! - hungAt)} s`);
+			t.is(await leader.exited, 6, leader.output());
+			t.true(listLeadingTimes(leader).at(-1)! < listLeadingTimes(standby)[0]!, 'one leader at a time');
+		},
+	);
+
 soakTest(
 	NEEDS,
 	'a leader stays through a remount, a hung server, a lost server and its retirement',

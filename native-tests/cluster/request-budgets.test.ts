@@ -26,6 +26,7 @@ import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {DEFAULT_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
+import {hfsConfigPath} from '../support/programs.ts';
 
 /**
  * A run may use `perOperation` requests for each file that it reads or writes, plus `perSecond` for the work that a
@@ -39,6 +40,8 @@ const BUDGETS = {
 	'unchanged apply': {perOperation: 3, perSecond: 80},
 	/** Of the nodes that only mirror the files, from the start of `apply` until their mirrors have them. */
 	'mirroring a deployment': {perOperation: 0.5, perSecond: 60},
+	/** Of two standbys' nodes. Most of it is for following the journal of the leader, which has just created the file. */
+	'waiting for a lock': {perOperation: 0, perSecond: 70},
 	'periodic overwrite': {perOperation: 105, perSecond: 25},
 	'burst of create': {perOperation: 60, perSecond: 80},
 	'burst of overwrite': {perOperation: 65, perSecond: 80},
@@ -59,6 +62,7 @@ const FILES = 100;
 const SOURCE = '/srv/tree';
 const MIRROR = '/var/lib/hekafs/copy/tree';
 const BURST_WRITES = 10;
+const STANDBY_RUN_MS = 2000;
 /** The cheapest run counts. A stall or a scan adds requests to one run, whereas a costlier build adds them to all. */
 const RUNS = 5;
 
@@ -165,6 +169,17 @@ const countOverlayReads = async (host: Host, action: () => Promise<void>): Promi
 	return (await fetchTotal()) - before;
 };
 
+/** Starts `hfs_config lock` on each host, and returns once the first leads and the others wait. */
+const startCandidates = async (hosts: readonly Host[]): Promise<AsyncDisposable> => {
+	const candidates = new AsyncDisposableStack();
+	const command = ['sh', '-c', 'echo leads; exec sleep 600'];
+	for (const host of hosts) {
+		const argv = ['node', hfsConfigPath, 'lock', `${ROOT}/work/leader`, '--', ...command];
+		await candidates.use(await host.spawn(argv)).waitForOutput(/leads|waiting/);
+	}
+	return candidates;
+};
+
 const openStore = async (hosts: readonly Host[]): Promise<Store> => ({
 	hosts,
 	target: ROOT,
@@ -208,6 +223,12 @@ nativeTest(
 		await waitForMirrors(store);
 		await check('quiet reading', async () => readTree(store, FILES));
 		await check('light reading', async () => readLightly(store, 2));
+		{
+			await using _candidates = await startCandidates(store.hosts);
+			await check('waiting for a lock', async () =>
+				measure(others, async () => delay(STANDBY_RUN_MS, {operations: 1, ms: 0})),
+			);
+		}
 		await check('periodic overwrite', async () => overwritePeriodically(store, 2));
 		for (const operation of BURSTS)
 			await check(`burst of ${operation}`, async () => writeInBurst(store, operation, BURST_WRITES));

@@ -3,15 +3,14 @@
  * an extended attribute, which it removes once its command has ended. A successor that finds the attribute waits until
  * the holder's lease has certainly expired (ADR-0070).
  */
-import {realpathSync} from 'node:fs';
-import {stat} from 'node:fs/promises';
+import {realpath, stat} from 'node:fs/promises';
 import {hostname} from 'node:os';
-import {dirname} from 'node:path';
-import {findMountChain, readMountTable} from '../../gluster/mount-point.ts';
+import {basename, dirname, join} from 'node:path';
+import {findMountChain, type Mount, readMountTable} from '../../gluster/mount-point.ts';
 import {OVERLAY_TYPE} from '../../overlay/mountpoint.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
-import {Errno, errnoName, getErrno, ignoreSystemError, isErrno} from '../../system/posix/errno.ts';
+import {Errno, errnoName, getErrno, isErrno} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../system/posix/libc.ts';
 import {LOCK} from '../../system/posix/locks.ts';
@@ -20,20 +19,57 @@ import {fremovexattr} from '../../system/posix/xattr.ts';
 
 const HOLDER_XATTR = cstring('user.hekafs.holder');
 
+/** Resolves the symbolic links in as much of a path as exists. Returns undefined after any other failure. */
+const resolveExisting = async (path: string): Promise<string | undefined> => {
+	const real = await realpath(path).catch(getErrno);
+	if (!isErrno(real)) return real;
+	if (path === '/' || (real !== Errno.ENOENT && real !== Errno.ESTALE)) return undefined;
+	const parent = await resolveExisting(dirname(path));
+	return parent && join(parent, basename(path));
+};
+
+const findMount = async (path: string): Promise<Mount | undefined> => {
+	const real = await resolveExisting(path);
+	return real === undefined ? undefined : findMountChain(readMountTable(), Buffer.from(real)).at(-1);
+};
+
 /**
- * Refuses a path outside the overlay, such as one in the mount point while hekafsd is stopped. Its lock would be local.
- * @throws HekafsError HEKAFS_USAGE
+ * Refuses a path outside the overlay, such as one in the mount point while hekafsd is stopped, whose lock would be local.
+ * Also refuses a read-only mount, whose EROFS would look like a lack of quorum.
+ * @throws HekafsError HEKAFS_USAGE or HEKAFS_REFUSED
  */
-const requireOverlay = (path: string): void => {
-	const real =
-		ignoreSystemError(() => realpathSync(path)) ?? ignoreSystemError(() => realpathSync(dirname(path)));
+const requireWritableOverlay = async (path: string): Promise<void> => {
+	const mount = await findMount(path);
 	// open(2) reports the cause.
-	if (real === undefined) return;
-	const mount = findMountChain(readMountTable(), Buffer.from(real)).at(-1);
-	if (mount?.type !== OVERLAY_TYPE)
+	if (mount === undefined) return;
+	if (mount.type !== OVERLAY_TYPE)
 		throw new HekafsError('HEKAFS_USAGE', `${path} is not in a mounted HekaFS filesystem`, {
 			remedy: 'Give a path below the mount point, and check that hekafsd is running: hfs_config status',
 		});
+	if (mount.options.includes('ro'))
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`cannot lock ${path}: ${mount.mountPoint.toString()} is mounted read-only`,
+			{
+				remedy: 'The holder is recorded on the lock file. Mount its directory read-write.',
+			},
+		);
+};
+
+/**
+ * Call after ESTALE. Opening a path again normally cures that, but a bind mount refers to the same file for ever.
+ * @throws HekafsError HEKAFS_REFUSED if the path is in a bind mount of a file or directory that is gone.
+ */
+export const refuseStaleBindMount = async (path: string): Promise<void> => {
+	const mount = await findMount(path);
+	if (mount === undefined || mount.root === '/') return;
+	const stats = await stat(mount.mountPoint).catch(getErrno);
+	if (isErrno(stats) ? stats !== Errno.ESTALE : stats.isDirectory() && stats.nlink > 0) return;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`cannot lock ${path}: the source of the bind mount ${mount.mountPoint.toString()} was removed or replaced`,
+		{remedy: 'Mount it again. A bind mount of a directory survives the replacement of its files.'},
+	);
 };
 
 /** An open lock file. Failures are negative errnos. */
@@ -48,10 +84,10 @@ export class LockFile implements AsyncDisposable {
 
 	/**
 	 * Opens the file, or creates it with mode 0600.
-	 * @throws HekafsError HEKAFS_USAGE if it is outside the overlay or no regular file.
+	 * @throws HekafsError HEKAFS_USAGE if it is outside the overlay or no regular file; HEKAFS_REFUSED on a read-only mount.
 	 */
 	static async open(path: string): Promise<LockFile | Errno> {
-		requireOverlay(path);
+		await requireWritableOverlay(path);
 		const stats = await stat(path).catch(getErrno);
 		if (!isErrno(stats) && !stats.isFile())
 			throw new HekafsError('HEKAFS_USAGE', `${path} is not a regular file`, {

@@ -11,9 +11,11 @@ import {Descendants} from '../../system/subprocess/descendants.ts';
 import {times} from '../../system/times.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {realClock} from '../../system/util/wait.ts';
-import {type SupervisorOrder, type SupervisorResult} from './supervisor-protocol.ts';
+import {FORWARDED_SIGNALS, type SupervisorOrder, type SupervisorResult} from './supervisor-protocol.ts';
 
 const setpgid = bind<(pid: number, group: number) => number>('int setpgid(int pid, int group)');
+
+const IGNORE_SIGHUP = ['/bin/sh', '-c', `trap '' HUP; exec "$@"`, 'sh'];
 
 const descendants = new Descendants();
 let command: ChildProcess | undefined;
@@ -29,7 +31,10 @@ const finish = async (result: SupervisorResult): Promise<void> => {
 };
 
 const start = (): ChildProcess => {
-	const child = spawn('setpriv', ['--pdeathsig', 'KILL', '--', ...process.argv.slice(2)], {stdio: 'inherit'});
+	// scripts/launch.sh sets the variable. Node.js starts every child with the default action for all signals.
+	const {HEKAFS_NOHUP: nohup, ...env} = process.env;
+	const argv = [...(nohup === undefined ? [] : IGNORE_SIGHUP), 'setpriv', '--pdeathsig', 'KILL', '--'];
+	const child = spawn(argv[0]!, [...argv.slice(1), ...process.argv.slice(2)], {stdio: 'inherit', env});
 	descendants.child = child.pid;
 	// The command stays in the caller's process group, for the terminal. A signal to that group must not stop this process.
 	setpgid(0, 0);
@@ -42,8 +47,8 @@ const start = (): ChildProcess => {
 
 const handleOrder = (order: SupervisorOrder): void => {
 	if (isEnding) return;
-	if (order.kind === 'stop') {
-		command?.kill('SIGTERM');
+	if (order.kind !== 'lease') {
+		command?.kill(order.kind === 'stop' ? 'SIGTERM' : order.signal);
 		return;
 	}
 	if (order.untilMs > monotonicMs()) command ??= start();
@@ -54,7 +59,7 @@ const handleOrder = (order: SupervisorOrder): void => {
 };
 
 setProcessName('hekafs-lock');
-// systemd signals all processes of a service.
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT']) process.on(signal, () => undefined);
+// By default, systemd signals all processes of a service.
+for (const signal of ['SIGINT', 'SIGTERM', ...FORWARDED_SIGNALS]) process.on(signal, () => undefined);
 process.on('message', handleOrder);
 process.on('disconnect', () => void finish({kind: 'expired'}));

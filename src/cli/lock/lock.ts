@@ -10,27 +10,32 @@ import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
 import {type CommandContext, type RegisterCommand} from '../context.ts';
 import {resolvePathArgument} from '../files/history.ts';
 import {fetchStatus} from '../inspect/status.ts';
-import {LockFile, lockFileError} from './lock-file.ts';
+import {LockFile, lockFileError, refuseStaleBindMount} from './lock-file.ts';
 import {SupervisedCommand} from './supervised-command.ts';
+import {setSignalBlocked} from '../../system/posix/signal-mask.ts';
 
 const {EAGAIN, EBADFD, ECONNABORTED, EINTR, EIO, ENOLCK, ENOTCONN, EROFS, ESTALE, ETIMEDOUT} = Errno;
 
 /** A standby keeps waiting through these: another holder, or a failure of the servers or of hekafsd. */
 const TRANSIENT = new Set([EAGAIN, ECONNABORTED, EINTR, EIO, ENOLCK, ENOTCONN, EROFS, ESTALE, ETIMEDOUT]);
-const RETRY_MS = 250;
 const TIMEOUT_MAX_S = 999_999;
 
 /**
- * Takes the lock, waits out the lease of a holder that has not released it, and records the new holder.
+ * Waits out the lease of a holder that has not released the lock, and records the new holder.
  * @returns When the lock was last known to be held, by `monotonicMs`; or a negative errno.
  */
-const acquire = async ({terminal, signal}: CommandContext, file: LockFile): Promise<number> => {
-	const previous = (await file.lock()) || (await file.readHolder());
+const becomeHolder = async ({terminal, signal}: CommandContext, file: LockFile): Promise<number> => {
+	const previous = await file.readHolder();
 	if (isErrno(previous)) return previous;
 	if (previous !== null) {
 		const holder = sanitizeText(previous.replaceAll(/\s/g, ' '));
 		terminal.err(`hfs_config: ${holder} has not released the lock; waiting ${times.lockDelayMs / 1000} s\n`);
-		await sleep(realClock, times.lockDelayMs, signal);
+		const untilMs = monotonicMs() + times.lockDelayMs;
+		while (monotonicMs() < untilMs) {
+			// Only a confirmed lock is freed if hekafsd hangs. The result of the last confirmation, below, decides.
+			await file.lock();
+			await sleep(realClock, Math.min(times.tickMs, Math.max(0, untilMs - monotonicMs())), signal);
+		}
 	}
 	const recorded = (await file.isReplaced()) ? ESTALE : await file.setHolder();
 	const confirmedMs = monotonicMs();
@@ -87,16 +92,59 @@ const runLocked = async (
 	});
 };
 
-/** Makes one attempt. Returns the command's exit code, or a negative errno if the command was not started. */
-const tryRun = async (context: CommandContext, path: string, argv: readonly string[]): Promise<number> => {
+/** Pauses after a failed attempt. Throws if the error is final, or the time is up. */
+type Backoff = (errno: Errno) => Promise<void>;
+
+/** Returns a `Backoff` that reports each cause of the wait once. */
+const createBackoff = ({terminal, signal}: CommandContext, path: string, timeoutMs: number): Backoff => {
+	const deadlineMs = monotonicMs() + timeoutMs;
+	// Cron would mail the output of every job that merely waits for its turn.
+	const reported = new Set<Errno>(timeoutMs === Infinity ? [] : [EAGAIN]);
+	return async errno => {
+		if (!TRANSIENT.has(errno)) throw lockFileError(path, errno);
+		const error =
+			errno === EAGAIN
+				? new HekafsError('HEKAFS_TIMEOUT', `${path} is locked`, {
+						remedy: 'To find the holder, run: hfs_config locks',
+					})
+				: new HekafsError('HEKAFS_REFUSED', `cannot lock ${path}: ${errnoName(errno)}`, {
+						remedy: 'For the cause, run: hfs_config status',
+					});
+		if (monotonicMs() >= deadlineMs) throw error;
+		if (!reported.has(errno)) terminal.err(`hfs_config: ${error.message}; waiting\n  ${error.remedy!}\n`);
+		reported.add(errno);
+		await sleep(realClock, times.lockPollMs, signal);
+	};
+};
+
+/**
+ * Waits while another process holds the lock. On an open file, an attempt costs one request to one brick.
+ * @returns As `LockFile.lock`. -EAGAIN only at long intervals, so that the caller finds a file that has been replaced.
+ */
+const waitForLock = async (file: LockFile, backoff: Backoff): Promise<0 | Errno> => {
+	const untilMs = monotonicMs() + times.fallbackMs;
+	for (;;) {
+		const result = await file.lock();
+		if (result !== EAGAIN || monotonicMs() >= untilMs) return result;
+		await backoff(EAGAIN);
+	}
+};
+
+/** Opens the file once. Returns the command's exit code, or a negative errno if the command was not started. */
+const tryRun = async (
+	context: CommandContext,
+	path: string,
+	argv: readonly string[],
+	backoff: Backoff,
+): Promise<number> => {
 	const opened = await LockFile.open(path);
 	if (isErrno(opened)) return opened;
 	await using file = opened;
-	const confirmedMs = await acquire(context, file);
+	const confirmedMs = (await waitForLock(file, backoff)) || (await becomeHolder(context, file));
 	if (isErrno(confirmedMs)) return confirmedMs;
 	if (!context.signal.aborted) return await runLocked(context, file, argv, confirmedMs);
 	file.clearHolder();
-	return EINTR;
+	throw context.signal.reason;
 };
 
 const waitAndRun = async (
@@ -105,20 +153,12 @@ const waitAndRun = async (
 	argv: readonly string[],
 	timeoutMs: number,
 ): Promise<number> => {
-	const deadlineMs = monotonicMs() + timeoutMs;
+	const backoff = createBackoff(context, path, timeoutMs);
 	for (;;) {
-		const result = await tryRun(context, path, argv);
+		const result = await tryRun(context, path, argv, backoff);
 		if (!isErrno(result)) return result;
-		if (!TRANSIENT.has(result)) throw lockFileError(path, result);
-		if (monotonicMs() >= deadlineMs)
-			throw result === EAGAIN
-				? new HekafsError('HEKAFS_TIMEOUT', `${path} is locked`, {
-						remedy: 'To find the holder, run: hfs_config locks',
-					})
-				: new HekafsError('HEKAFS_REFUSED', `cannot lock ${path}: ${errnoName(result)}`, {
-						remedy: 'For the cause, run: hfs_config status',
-					});
-		await sleep(realClock, RETRY_MS, context.signal);
+		if (result === ESTALE) await refuseStaleBindMount(path);
+		await backoff(result);
 	}
 };
 
@@ -148,6 +188,9 @@ export const registerLock: RegisterCommand = (program, context) => {
 		)
 		.action(
 			context.wrapAction(async (file: string, argv: string[], {timeout = Infinity}: {timeout?: number}) => {
+				// Log rotation must not end a standby. `--disable-sigusr1` has blocked the signal, which the command is to get.
+				for (const signal of ['SIGUSR1', 'SIGUSR2']) process.on(signal, () => undefined);
+				setSignalBlocked('SIGUSR1', false);
 				const path = await toAbsolutePath(context, file);
 				// Cast: the command's own exit code is passed on.
 				return (await waitAndRun(context, path, argv, timeout * 1000)) as ExitCode;

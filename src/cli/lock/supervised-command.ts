@@ -9,14 +9,17 @@ import {Descendants} from '../../system/subprocess/descendants.ts';
 import {times} from '../../system/times.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {realClock} from '../../system/util/wait.ts';
-import {type SupervisorOrder, type SupervisorResult} from './supervisor-protocol.ts';
+import {FORWARDED_SIGNALS, type SupervisorOrder, type SupervisorResult} from './supervisor-protocol.ts';
 import {nodeCommand} from '../../system/subprocess/node-command.ts';
 
 const SUPERVISOR = fileURLToPath(
 	new URL(`lock-supervisor-process${extname(import.meta.url)}`, import.meta.url),
 );
 
-/** A command that starts with the first `setLease`, and gets SIGTERM when the lease ends and SIGKILL a little later. */
+/**
+ * A command that starts with the first `setLease`, and gets SIGTERM when the lease ends and SIGKILL a little later. It also
+ * gets the FORWARDED_SIGNALS of this process.
+ */
 export class SupervisedCommand {
 	/** Resolves when all of the command's processes have ended; with undefined if the supervisor was killed. */
 	readonly ended: Promise<SupervisorResult | undefined>;
@@ -34,6 +37,7 @@ export class SupervisedCommand {
 			stdio: ['inherit', 'inherit', 'inherit', 'ipc', fd],
 		}));
 		descendants.child = supervisor.pid;
+		for (const signal of FORWARDED_SIGNALS) process.on(signal, () => this.#send({kind: 'forward', signal}));
 		supervisor.on('message', (result: SupervisorResult) => (this.#result = result));
 		this.ended = new Promise((resolve, reject) => {
 			supervisor.on('error', reject).on('close', resolve);
