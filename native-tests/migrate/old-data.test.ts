@@ -5,6 +5,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {type ExecutionContext} from 'ava';
 import {joinAll, ROOT, runHfsConfig, waitForReason, waitForSentinel} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {buildOldCommit, provideOldCommit, type Release, RELEASES} from '../support/daemon/old-build.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {Lab} from '../support/lab/lab.ts';
@@ -26,6 +27,11 @@ import {
 const NEEDS = [...LAB, 'gluster', 'attr'] as const;
 const BRICK = '/var/lib/hekafs/bricks/*';
 const HEKAFS_UP = [join(repositoryPath, 'hekafs-up'), '--bin-dir', '/mnt/bin'];
+
+/** Removes the extended attributes from a mirror's record, as if its release had missed them (GLUSTER.md G36). */
+const DROP_XATTRS = `import os, sys, zlib
+record = os.getxattr(sys.argv[1], 'trusted.hekafs.file')[4:152] + bytes(4)
+os.setxattr(sys.argv[1], 'trusted.hekafs.file', zlib.crc32(record).to_bytes(4, 'little') + record)`;
 
 const bootFixture = async (release: Release, kind: FixtureKind): Promise<Lab> =>
 	Lab.up(kind === 'cluster' ? 3 : 1, {prepare: async host => unpackFixture(release, kind, host)});
@@ -103,10 +109,14 @@ for (const release of Object.keys(RELEASES) as Release[]) {
 		t.is(await describeTree(h2), expected.tree, 'the mirror serves without quorum');
 		t.is(await h2.shell(countNames), hasStoredNames ? '1\n' : '0\n');
 
+		if (release !== '0.1.0') await h3.run(['python3', '-c', DROP_XATTRS, '/var/lib/hekafs/copy/tree/app']);
 		await Promise.all([h1, h3].map(start));
 		if (!hasKeys) await joinAll(h1, [h2, h3]);
 		for (const host of lab.hosts) await waitForSentinel(host, 'healthy', true);
 		await assertOpensWhole(t, h3, expected);
+		await readUntilMirrorServes(h3, async () =>
+			t.is(await h3.shell(`getfattr -n user.note --only-values ${ROOT}/app`), 'directory'),
+		);
 		if (announced !== undefined) {
 			const inGap = new Date(Number(/-(\d+)-\w{12}$/m.exec(announced)![1]) + 1).toISOString();
 			const {exitCode, stdout} = await h1.hfs(['restore', 'app', '--at', inGap, '--dry-run']);

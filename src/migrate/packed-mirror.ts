@@ -13,7 +13,7 @@ import {fsync, open, orNull, orThrow, readInto, withDescriptor} from '../system/
 import {HekafsError} from '../system/errors.ts';
 import {O} from '../system/posix/files.ts';
 import * as pooled from '../system/posix/pooled.ts';
-import {getFileType, S_IFDIR, S_IFREG, STATX} from '../system/posix/statx.ts';
+import {getFileType, S_IFDIR, S_IFREG} from '../system/posix/statx.ts';
 import {type Xattr} from '../system/posix/xattr.ts';
 import {type BytePath, toBytePath} from '../system/util/byte-path.ts';
 import {isNoSpace, noSpaceError} from '../system/util/replace-file.ts';
@@ -45,11 +45,6 @@ const FILE = {
 const NAME = {file: 0, text: 4, size: 12};
 const UUID_LENGTH = 36;
 const CHUNK_BYTES = 1 << 20;
-/**
- * The mirror of 0.1.0 can lack an extended attribute although its ctime is current (GLUSTER.md G36). With a value in this
- * padding of the ctime, a record shows the same attributes but matches no version, so the first scan reads the file again.
- */
-const CTIME_PADDING = STATX.ctimeSec + 12;
 
 /** One file or directory of an index. */
 interface PackedFile extends FileRecord {
@@ -81,7 +76,6 @@ const decodeFiles = (index: Buffer): PackedFile[] => {
 	return Array.from({length: read(HEADER.files)}, (_, i) => {
 		const at = filesAt + i * FILE.size;
 		const [statx, target] = [index.subarray(at, at + FILE.offset), readBlob(at + FILE.target)];
-		statx[CTIME_PADDING] = 1;
 		return {
 			statx,
 			crc: getFileType(statx) === S_IFREG ? read(at + FILE.crc) : crc32(target),

@@ -10,7 +10,7 @@ import {DirtyQueue, createDirtyQueueBuffer} from '../../src/store/mirror/dirty-q
 import {MirrorFollower, type MirrorFollowerOptions} from '../../src/store/mirror/follower.ts';
 import {PathIndex} from '../../src/store/mirror/path-index.ts';
 import {TreeQuota} from '../../src/store/mirror/quota.ts';
-import {getIno, getSize, MIRROR_TREE_NAME} from '../../src/store/mirror/record.ts';
+import {getIno, getSize, MIRROR_FORMAT, MIRROR_TREE_NAME} from '../../src/store/mirror/record.ts';
 import {Scan, type ScanOptions} from '../../src/store/mirror/scan.ts';
 import {MirrorStore} from '../../src/store/mirror/store.ts';
 import {type MirrorFile, MirrorReader} from '../../src/store/mirror/reader.ts';
@@ -127,7 +127,14 @@ export class ScratchMirror {
 		try {
 			if (use !== undefined) await use(scan);
 			else if (this.view.readMetadata() !== undefined) await scan.scanAll();
-			else await scan.buildTree({filesystem: FILESYSTEM, checkedMs: 1, updatedMs: 1, quiet: false});
+			else
+				await scan.buildTree({
+					format: MIRROR_FORMAT,
+					filesystem: FILESYSTEM,
+					checkedMs: 1,
+					updatedMs: 1,
+					quiet: false,
+				});
 			return scan;
 		} finally {
 			fs.closeSync(root);

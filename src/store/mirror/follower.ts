@@ -3,9 +3,10 @@
  * rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
 import createDebug from 'debug';
+import {open, withDescriptor} from '../../system/backing/files.ts';
 import {describeError, HekafsError} from '../../system/errors.ts';
 import {errnoName, getSystemCode} from '../../system/posix/errno.ts';
-import {close} from '../../system/posix/files.ts';
+import {close, O} from '../../system/posix/files.ts';
 import {HiddenDirectoryCheck} from '../../gluster/hidden-directories.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
@@ -23,10 +24,16 @@ import {RetryList} from './retry-list.ts';
 import {PathIndex} from './path-index.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {MirrorReader} from './reader.ts';
-import {fetchMirrorMetadata, type MirrorMetadata, readMirrorMetadata} from './record.ts';
+import {
+	fetchMirrorMetadata,
+	MIRROR_FORMAT,
+	MIRROR_TREE_NAME,
+	type MirrorMetadata,
+	readMirrorMetadata,
+} from './record.ts';
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
 import {openRoot} from './source.ts';
-import {MirrorStore} from './store.ts';
+import {listNames, MirrorStore} from './store.ts';
 import {applyChanges, listPaths} from './apply-changes.ts';
 
 const debug = createDebug('hekafs:mirror');
@@ -419,7 +426,7 @@ export class MirrorFollower {
 			beforeReplacing,
 			listings,
 			known: this.#index,
-			suspects: this.#suspects,
+			suspects: this.#hasOtherFormat(mount) ? {has: () => true} : this.#suspects,
 			onCompare: path => this.#progress.beginComparison(path),
 			onRootMirrored: statx => (this.rootAttributes = Buffer.concat([statx], STATX_SIZE)),
 			canContinue,
@@ -437,6 +444,12 @@ export class MirrorFollower {
 		}
 		if (this.#mount !== mount) throw new ScanAbortedError('stopped', 'another mount is followed');
 		return result;
+	}
+
+	/** See `MIRROR_FORMAT`. */
+	#hasOtherFormat({filesystem}: FollowedMount): boolean {
+		const metadata = this.getMetadata(filesystem);
+		return metadata !== undefined && metadata.format !== MIRROR_FORMAT;
 	}
 
 	#update({filesystem}: FollowedMount, changed: Partial<MirrorMetadata>): void {
@@ -485,7 +498,7 @@ export class MirrorFollower {
 		const {filesystem} = mount;
 		const [checkedMs, startMs] = [Date.now(), this.#clock.now()];
 		const before = this.getMetadata(filesystem);
-		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
+		const first = {format: MIRROR_FORMAT, filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
 		const {revision} = this.#ring;
 		const suspects = [...this.#suspects];
 		this.#index.beginPass();
@@ -494,7 +507,15 @@ export class MirrorFollower {
 			async each => {
 				const paths = await this.#compareListings(mount, isRoutine ? 'one' : 'connected');
 				if (paths === undefined) await (before === undefined ? each.buildTree(first) : each.scanAll());
-				else await each.scanPaths([...new Set([...paths, ...suspects.flatMap(ino => this.#index.get(ino))])]);
+				else if (this.#hasOtherFormat(mount)) {
+					// The listings show only attributes. Batches also compare contents and extended attributes.
+					const tops = await withDescriptor(
+						open(`${this.#options.directory}/${MIRROR_TREE_NAME}`, O.PATH),
+						listNames,
+					);
+					await each.scanPaths([...new Set(['' as const, ...tops, ...paths])], new Set(tops));
+				} else
+					await each.scanPaths([...new Set([...paths, ...suspects.flatMap(ino => this.#index.get(ino))])]);
 				return {scan: each, isWalked: paths === undefined};
 			},
 			{between: async () => this.#applyIfDue(mount), verifies: !this.#isVerified},
@@ -514,7 +535,11 @@ export class MirrorFollower {
 		if (this.#isVerified && 10 * (this.#ring.revision - revision) < this.#store.files)
 			this.#schedule.recordPass(this.scanMs, this.#store.files);
 		this.#isVerified = true;
-		this.#update(mount, {checkedMs, quiet: isUnchanged});
+		this.#update(mount, {
+			checkedMs,
+			quiet: isUnchanged,
+			...(unreadable.size === 0 && {format: MIRROR_FORMAT}),
+		});
 		// Only `applyChanges` checks link counts.
 		if (scan.linked.size > 0) await this.#applyWithRetries(mount, [...scan.linked].map(toRescan));
 	}

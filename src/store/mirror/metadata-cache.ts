@@ -50,6 +50,7 @@ export class MetadataCache {
 		const isPersisted =
 			persisted?.updatedMs === metadata.updatedMs &&
 			persisted.quiet === metadata.quiet &&
+			persisted.format === metadata.format &&
 			metadata.checkedMs - persisted.checkedMs <= PERSIST_SCAN_TIME_EVERY_MS;
 		if (isPersisted) return;
 		const deferrableUntilMs =

@@ -128,7 +128,15 @@ export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 	};
 };
 
+/**
+ * A scan skips the entries whose attributes are unchanged, so it keeps whatever an earlier release has missed, such as an
+ * extended attribute (GLUSTER.md G36). A mirror with another value is therefore read again before it counts as current.
+ */
+export const MIRROR_FORMAT = 1;
+
 export interface MirrorMetadata {
+	/** MIRROR_FORMAT of the release that has read all entries. Releases up to 0.6.0 omit it. */
+	readonly format?: number;
 	/** The result of `formatLineageId`. Inode numbers are only meaningful within one lineage of a filesystem. */
 	readonly filesystem: string;
 	/** When the mirror was last known to be current, and when it last changed; in ms since the epoch. */

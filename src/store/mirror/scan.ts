@@ -76,7 +76,7 @@ export interface ScanOptions {
 	 * Inode numbers of files that are read even if their attributes are unchanged. GlusterFS does not move a timestamp
 	 * backwards, so a change by a node whose clock is behind can leave all attributes as they were.
 	 */
-	readonly suspects?: ReadonlySet<bigint>;
+	readonly suspects?: Pick<ReadonlySet<bigint>, 'has'>;
 	/** Whether the mirror may be changed. Checked for each name, and immediately before each change. */
 	readonly canContinue: () => boolean;
 	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (GLUSTER.md G27). */

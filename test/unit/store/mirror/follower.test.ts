@@ -6,7 +6,8 @@ import test, {type ExecutionContext} from 'ava';
 import {listMirror} from '../../../../src/repair/scrub/brick-reader.ts';
 import {type MirrorFollower, type MirrorFollowerOptions} from '../../../../src/store/mirror/follower.ts';
 import {TreeQuota} from '../../../../src/store/mirror/quota.ts';
-import {METADATA_XATTR} from '../../../../src/store/mirror/record.ts';
+import {METADATA_XATTR, MIRROR_FORMAT} from '../../../../src/store/mirror/record.ts';
+import {readRecordAt, setRecord, writeMetadata} from '../../../../src/store/mirror/store.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {setxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
@@ -426,6 +427,7 @@ for (const way of ['a reported change', 'a full scan'])
 const restartWithListings = async (
 	t: ExecutionContext,
 	whileDown: (mirror: ScratchMirror, bricks: [ScratchMirror, ScratchMirror]) => Promise<void>,
+	hasBatches = false,
 ) => {
 	const [mirror, ...bricks] = [new ScratchMirror(t), new ScratchMirror(t), new ScratchMirror(t)];
 	for (let i = 0; i < 200; i++) mirror.write(`d${i % 4}/${i}`, 'old');
@@ -445,6 +447,7 @@ const restartWithListings = async (
 		return bricks.slice(0, extent === 'one' ? 1 : 2).map(listBrick);
 	};
 	const follower = mirror.follower({
+		...(hasBatches && {batches: mirror.batches()}),
 		listings: {
 			listMirror: verifies => list(mirror, verifies),
 			listBricks,
@@ -487,6 +490,47 @@ const updateBrick = async (brick: ScratchMirror, source: ScratchMirror): Promise
 	const root = fs.openSync(source.tree, 'r');
 	await brick.scan({root}).finally(() => fs.closeSync(root));
 };
+
+const XATTR_PATHS = ['', 'd0', 'd0/0'];
+
+/** Leaves a mirror as an earlier release could: it has current attributes, but lacks an extended attribute. */
+const makeOldMirror = async (mirror: ScratchMirror): Promise<void> => {
+	for (const path of XATTR_PATHS)
+		setxattr(cstring(mirror.at(path)), cstring('user.note'), Buffer.from('kept'));
+	await mirror.scan();
+	for (const path of XATTR_PATHS) {
+		await using file = await fs.promises.open(mirror.onDisk(path));
+		await setRecord(file.fd, {...(await readRecordAt(file.fd, ''))!, xattrs: []});
+		const {format: _format, ...metadata} = mirror.view.readMetadata()!;
+		if (path === '') await writeMetadata(file.fd, metadata);
+	}
+};
+
+for (const source of ['the mount', 'the mount after listings', 'batches'] as const)
+	test(`reads a mirror of an earlier release again from ${source} before it counts as current`, async t => {
+		const restartSmall = async () => {
+			const mirror = new ScratchMirror(t);
+			mirror.write('d0/0', 'old');
+			await makeOldMirror(mirror);
+			const follower = mirror.follower();
+			follower.follow({path: mirror.tree}, FILESYSTEM);
+			await until('the first scan', follower.catchUp());
+			return {mirror, follower};
+		};
+		const prepare = async (old: ScratchMirror, bricks: readonly ScratchMirror[]): Promise<void> => {
+			await makeOldMirror(old);
+			for (const brick of bricks) await updateBrick(brick, old);
+		};
+		const {mirror, follower} = await (source === 'the mount'
+			? restartSmall()
+			: restartWithListings(t, prepare, source === 'batches'));
+		t.deepEqual(
+			XATTR_PATHS.map(path => mirror.withFile(path, ({xattrs}) => String(xattrs?.[0]?.value))),
+			['kept', 'kept', 'kept'],
+		);
+		await follower.stop();
+		t.is(mirror.view.readMetadata()?.format, MIRROR_FORMAT, 'the next start does not repeat that');
+	});
 
 const restartWithEqualBricks = async (t: ExecutionContext) =>
 	restartWithListings(t, async (source, bricks) => {
