@@ -16,6 +16,7 @@ const OVERLAY_LAYERS = [
 	'stages',
 	'validation',
 	'passthrough',
+	'seen-client.ts',
 	'recorder.ts',
 	'context.ts',
 	'moved-directories.ts',

@@ -17,6 +17,7 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const threeServers = sharedCluster(3);
 
+const MIRROR_TREE = '/var/lib/hekafs/copy/tree';
 const NEEDS = [...LAB, 'gluster'] as const;
 /** The mirror is checked at least once within this time. */
 const CHECK_INTERVAL_MS = 11_000;
@@ -60,7 +61,7 @@ const restartAlone = async (
 ): Promise<void> => {
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const changedAt = Date.now();
-	await h1.shell(`chmod 600 ${ROOT}/secret`);
+	await h1.shell(`cd ${ROOT}; mkdir own; echo old | tee own/saved own/same; chmod 600 secret`);
 	// A restarted node refuses the files that its clients changed or read and that the mirror has yet to apply.
 	await waitFor(
 		async () => {
@@ -70,10 +71,13 @@ const restartAlone = async (
 		{what: 'the mirror has every change of this node'},
 	);
 	t.log(`a local change reached the mirror within ${Date.now() - changedAt} ms, including polling`);
+	// The mirror cannot apply this save, as if the node had failed right after it.
+	await h1.shell(`chattr +i ${MIRROR_TREE}/own; cd ${ROOT}/own; echo new >next; mv next saved`);
 	for (const host of [h2, h1]) {
 		cluster.daemon(host).signal('SIGKILL');
 		for (const brick of host.processes('--process-name brick')) host.kill(brick.pid);
 	}
+	await h1.run(['chattr', '-i', `${MIRROR_TREE}/own`]);
 	const before = performance.now();
 	await cluster.start(h1);
 	await waitFor(async () => (await fetchMirrorStatus())?.serving === true, {
@@ -81,6 +85,11 @@ const restartAlone = async (
 	});
 	t.log(`reads work ${Math.round(performance.now() - before)} ms after hekafsd was started on the only node`);
 	t.is((await h1.shell(`cd ${ROOT}; cat secret link 2>&1; stat -c %a d/f`)).trim(), 'three\nx\n640');
+	t.is(
+		await h1.shell(`cd ${ROOT}/own; cat saved same 2>&1 || true`),
+		'cat: saved: Read-only file system\nold\n',
+		'a restarted node does not show the file that its client has replaced',
+	);
 	t.not((await h1.exec(['sh', '-c', `echo four >${ROOT}/secret`])).exitCode, 0);
 };
 

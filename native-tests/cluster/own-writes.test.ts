@@ -10,6 +10,8 @@ import {
 	waitForCompleteMirror,
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
+import {cutPower, mountExt4Disk} from '../support/faults/loop-disk.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -109,3 +111,64 @@ soakTest(
 		);
 	},
 );
+
+/** Prints the content of each file, or the error. */
+const readEach = async (host: Host, directory: string, names: string): Promise<string[]> => {
+	const script = `cd ${ROOT}/${directory}; for name in ${names}; do cat $name 2>&1 | sed 's/.*: //'; done`;
+	return (await host.shell(script)).trimEnd().split('\n');
+};
+
+const REFUSED = 'Read-only file system';
+
+for (const end of ['a power cut', 'a clean stop'] as const)
+	soakTest([...LAB, 'gluster'], `a node reads no older file without quorum after ${end}`, async t => {
+		await using cluster = await Cluster.startServing(2, 1, {beforeStart: mountExt4Disk});
+		const [server, client] = [cluster.host(1), cluster.host(2)];
+		const names = 'saved rewritten read mirrored same';
+		await client.shell(`mkdir ${ROOT}/d; cd ${ROOT}/d; echo old | tee ${names}`);
+		await waitForCompleteMirror(client);
+		await client.shell('sync -f /var/lib/hekafs');
+		await server.shell(`echo new >${ROOT}/d/mirrored`);
+		await client.shell(
+			`until grep -q new ${MIRROR_TREE}/d/mirrored; do sleep 0.01; done; cat ${ROOT}/d/mirrored`,
+		);
+		await server.shell(`echo new >${ROOT}/d/read`);
+		// The stopped client process ends all updates of the mirror, sooner than a partition could.
+		await client.shell(
+			`cd ${ROOT}/d; cat read; echo new >rewritten; echo new >next; mv next saved; kill -STOP $1`,
+			[String(client.processes('--process-name fuse')[0]!.pid)],
+		);
+		await server.powerOff();
+		if (end === 'a clean stop') await stopHekafsd(cluster.daemon(client));
+		await cutPower([client]);
+		await cluster.boot(client);
+		await waitForMirrorReads(client);
+		const found = await readEach(client, 'd', names);
+		t.log(found.join(', '));
+		t.deepEqual(
+			found.map((text, i) => (i < 3 && text === REFUSED ? 'new' : text)),
+			['new', 'new', 'new', 'new', 'old'],
+		);
+	});
+
+soakTest([...LAB, 'gluster'], 'a node that has missed a commit shows one release without quorum', async t => {
+	await using cluster = await Cluster.startServing(2, 1);
+	const [server, client] = [cluster.host(1), cluster.host(2)];
+	await client.shell(`mkdir ${ROOT}/app; cd ${ROOT}/app; echo old | tee a b c same`);
+	await waitForCompleteMirror(client);
+	await server.shell('mkdir /run/app; cd /run/app; echo new | tee a b c; echo old >same');
+	const mount = client.processes('--process-name fuse')[0]!.pid;
+	client.signal(mount, 'SIGSTOP');
+	await runHfsConfig(server, 'apply', '/run/app', `${ROOT}/app`, '--yes');
+	const script = `kill -CONT $1; until read text <${ROOT}/app/a && [ $text = new ]; do :; done; kill -STOP $1`;
+	await client.shell(script, [String(mount)]);
+	await server.powerOff();
+	client.signal(mount, 'SIGKILL');
+	await waitForMirrorReads(client);
+	const found = await readEach(client, 'app', 'a b c same');
+	t.log(found.join(', '));
+	t.deepEqual(
+		found.map((text, i) => (i < 3 && text === REFUSED ? 'new' : text)),
+		['new', 'new', 'new', 'old'],
+	);
+});

@@ -200,6 +200,7 @@ export class Components {
 			onLeaseRequest: isCluster
 				? async request => store.leases?.handle(request) ?? Errno.ENOTCONN
 				: undefined,
+			onSeenRequest: isCluster ? async request => store.mirror?.handleSeen(request) ?? 0 : undefined,
 			onLinkedWrite: isCluster ? async file => repair.formerNames.checkWrite(file) : undefined,
 			flushJournal: isCluster ? async () => store.journal.flushForRequest() : undefined,
 			findInode: isCluster ? async ino => store.inodeFinder.find(ino) : undefined,

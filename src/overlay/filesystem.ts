@@ -21,6 +21,8 @@ import {withQuota} from './stages/enforce-quota.ts';
 import {withSpaceReserve} from './stages/space-reserve.ts';
 import {Saves} from './stages/saves.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
+import {withMarks} from './stages/mark-changes.ts';
+import {type SeenChannel, SeenClient} from './seen-client.ts';
 import {type LeaseChannel, LeaseClient} from './lease-client.ts';
 import {MirrorReader} from '../store/mirror/reader.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
@@ -56,6 +58,8 @@ export interface FilesystemOptions extends Pick<RecordingParts, 'history' | 'flu
 	readonly tables: OverlayTables;
 	/** As in `LeaseClientParts`. */
 	readonly leaseChannel: LeaseChannel | undefined;
+	/** Undefined if no mirror is maintained. */
+	readonly seenChannel?: SeenChannel | undefined;
 	/** As in `ThreadContextParts`. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	/** For `BrickConnections`. */
@@ -103,6 +107,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const mirror = new MirrorReader(options.mirrorDirectory, () => dirtyQueue.revision);
 	const recorder = new JournalRecorder(tables.ring, inodes, tables.writes);
 	const saves = new Saves(tables);
+	const seen = options.seenChannel && new SeenClient(ctx, tables.leases.barriers, options.seenChannel);
 	// The FUSE layer calls this before the first stage.
 	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
 		lease.begin();
@@ -146,7 +151,9 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Keep files that have just changed readable if quorum is lost before the mirror has them.
 		next => (options.leaseChannel ? withRecentFiles(next, ctx, tables.recent) : next),
 		// Do not let the mirror fall behind what clients have read from the servers.
-		next => withSeenChanges(next, mirror, ctx),
+		next => (seen ? withSeenChanges(next, mirror, ctx, seen) : next),
+		// Nor behind what they have changed, even after a power cut.
+		next => (seen ? withMarks(next, seen) : next),
 		// End other nodes' leases before each change.
 		next =>
 			withAnnouncements(

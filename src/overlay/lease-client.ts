@@ -34,7 +34,7 @@ import {ROOT_NODEID} from './tables/inode-layout.ts';
 const WRITERS = cstring(WRITERS_NAME);
 const ANNOUNCEMENTS = cstring(`${WRITERS_NAME}/${SCOPES_NAME}`);
 /** How often the barriers are listed while a request waits. */
-const BARRIER_POLL_MS = 40;
+export const BARRIER_POLL_MS = 40;
 /** The kernel rounds a timeout up to its tick, and still uses the result during the tick in which it expires. */
 const ROUNDING_MS = Math.max(0, 2 * readTickMs() - LEASE_MARGIN_MS);
 

@@ -7,21 +7,27 @@ const WAITING = 1;
 /** The main thread gives each of its own calls a deadline. This limit only applies if that thread is stalled. */
 const TIMEOUT_MS = 20_000;
 
+/** Like `callMainThread`, but returns at once with a function that blocks for the result. */
+export const beginMainThreadCall = (
+	send: (result: SharedArrayBuffer) => void,
+	timeoutMs = TIMEOUT_MS,
+): (() => 0 | Errno) => {
+	const shared = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)).fill(WAITING);
+	send(shared.buffer);
+	return () => {
+		Atomics.wait(shared, 0, WAITING, timeoutMs);
+		const result = Atomics.load(shared, 0);
+		// The cast is safe: only `sendResult` stores another value.
+		return result === WAITING ? Errno.ENOTCONN : (result as 0 | Errno);
+	};
+};
+
 /**
  * Sends a message and blocks until the main thread passes its buffer to `sendResult`.
  * @returns The result, or -ENOTCONN after a timeout.
  */
-export const callMainThread = (
-	send: (result: SharedArrayBuffer) => void,
-	timeoutMs = TIMEOUT_MS,
-): 0 | Errno => {
-	const shared = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)).fill(WAITING);
-	send(shared.buffer);
-	Atomics.wait(shared, 0, WAITING, timeoutMs);
-	const result = Atomics.load(shared, 0);
-	// The cast is safe: only `sendResult` stores another value.
-	return result === WAITING ? Errno.ENOTCONN : (result as 0 | Errno);
-};
+export const callMainThread = (send: (result: SharedArrayBuffer) => void, timeoutMs?: number): 0 | Errno =>
+	beginMainThreadCall(send, timeoutMs)();
 
 /** Completes a `callMainThread`. */
 export const sendResult = (buffer: SharedArrayBuffer, result: 0 | Errno): void => {

@@ -16,6 +16,7 @@ import {type WritingHandles} from '../store/history/open-files.ts';
 import {type AnnouncementTable, type AnnouncementRow} from '../store/lease/announcement-table.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
 import {type LeaseTable} from '../store/lease/table.ts';
+import {type SeenRequest} from '../store/mirror/mirror.ts';
 import {type TreeQuota} from '../store/mirror/quota.ts';
 import {type CallFailure} from '../membership/reasons.ts';
 import {Errno} from '../system/posix/errno.ts';
@@ -68,6 +69,8 @@ export interface OverlayOptions {
 	readonly mirrorDirectory?: string;
 	/** Serves the workers' lease requests, as `Leases.handle`. Without it, no file is cached. */
 	readonly onLeaseRequest?: ((request: LeaseRequest) => Promise<0 | Errno>) | undefined;
+	/** Serves the workers' requests, as `Mirror.handleSeen`. Without it, no reply waits for the mirror. */
+	readonly onSeenRequest?: ((request: SeenRequest) => Promise<0 | Errno>) | undefined;
 	/** Decides on a write to a file with several links, as `FormerNameRemover.checkWrite`. */
 	readonly onLinkedWrite?: ((path: Uint8Array) => Promise<0 | Errno>) | undefined;
 	/** Finds a moved or removed file, as `InodeFinder.find`. Without it, such a file is readable only while it is open. */
@@ -545,6 +548,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		mirrorDirectory,
 		validation: options.validation !== undefined,
 		hasLeases: onLeaseRequest !== undefined,
+		marksSeenChanges: options.onSeenRequest !== undefined,
 		checksLinkedWrites: options.onLinkedWrite !== undefined,
 		findsInodes: options.findInode !== undefined,
 		historyFileLimitBytes: options.history?.fileLimitBytes,
@@ -575,6 +579,8 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 				options.history?.record(message.recorded);
 			} else if (message.kind === 'flush-journal')
 				void Promise.resolve(options.flushJournal?.()).then(() => sendResult(message.result, 0));
+			else if (message.kind === 'seen')
+				void options.onSeenRequest?.(message.request).then(result => sendResult(message.result, result));
 			else if (message.kind === 'linked-write')
 				void options.onLinkedWrite?.(message.path).then(result => sendResult(message.result, result));
 			else if (message.kind === 'find-inode')

@@ -7,8 +7,9 @@ import {RECORD_WAIT_MS} from '../store/journal/format.ts';
 import {setThreadGroups} from '../system/posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../system/posix/files.ts';
+import {times} from '../system/times.ts';
 import {createFilesystem} from './filesystem.ts';
-import {callMainThread, fetchFromMainThread} from './main-thread-call.ts';
+import {beginMainThreadCall, callMainThread, fetchFromMainThread} from './main-thread-call.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
@@ -48,6 +49,14 @@ serve(
 					post: request => post({kind: 'lease', request}),
 					call: request => callMainThread(result => post({kind: 'lease', request, result})),
 				}
+			: undefined,
+		seenChannel: user.marksSeenChanges
+			? request =>
+					beginMainThreadCall(
+						result => post({kind: 'seen', request, result}),
+						// A stalled disk can block the main thread too.
+						request.kind === 'mark' ? 2 * times.markWaitMs : undefined,
+					)
 			: undefined,
 		checkLinkedWrite: user.checksLinkedWrites
 			? path => callMainThread(result => post({kind: 'linked-write', path: Uint8Array.from(path), result}))

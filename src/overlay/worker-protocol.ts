@@ -1,6 +1,7 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
 import {type RecordedChanges} from '../store/history/events.ts';
 import {type LeaseRequest} from '../store/lease/leases.ts';
+import {type SeenRequest} from '../store/mirror/mirror.ts';
 import {type ControlFileCommand} from './virtual/sentinels.ts';
 import {type ValidationMessage} from './validation/validator-client.ts';
 import {type ValueReply} from './main-thread-call.ts';
@@ -15,6 +16,8 @@ export interface OverlayWorkerData {
 	readonly validation: boolean;
 	/** Whether the main thread serves lease requests. */
 	readonly hasLeases: boolean;
+	/** Whether the main thread serves a `SeenRequest`. */
+	readonly marksSeenChanges: boolean;
 	/** Whether the main thread checks writes to files with several links. */
 	readonly checksLinkedWrites: boolean;
 	/** Whether the main thread searches the history for moved and removed files. */
@@ -29,6 +32,8 @@ export type WorkerMessage =
 	| {readonly kind: 'control'; readonly command: ControlFileCommand}
 	/** `result` is for `sendResult`, if the worker is waiting. */
 	| {readonly kind: 'lease'; readonly request: LeaseRequest; readonly result?: SharedArrayBuffer}
+	/** A client is about to learn of a state that the mirror lacks. The worker waits for `sendResult`. */
+	| {readonly kind: 'seen'; readonly request: SeenRequest; readonly result: SharedArrayBuffer}
 	/** A client is about to write to a file with several links. The worker waits for `sendResult`. */
 	| {readonly kind: 'linked-write'; readonly path: Uint8Array; readonly result: SharedArrayBuffer}
 	/** A request has made a change that a heal could undo. The worker waits for `sendResult`. */

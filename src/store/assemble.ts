@@ -145,6 +145,7 @@ export class Store {
 			overlay: () => this.#overlay!,
 			bindWriters: this.#bindWriters,
 			mirrorDirectory: getMirrorDirectory(settings.state),
+			awaitMirrorDisk: async () => this.mirror?.awaitDisk(),
 			isServer: () => this.#isServer,
 			requireLocks: async pid => this.#overlay!.requireLocks(pid),
 		});

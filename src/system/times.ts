@@ -64,6 +64,10 @@ export const times = {
 	 * that. The bricks are stopped for about as long in a server set change.
 	 */
 	staleMirrorWaitMs: lostHostMs + probeTimeoutMs + tickMs,
+	/** How long a reply waits for the mirror's marks to reach the local disk. A slower disk counts as stalled. */
+	markWaitMs: tickMs,
+	/** How often those marks are compared with the mirror, while there are any. */
+	markPollMs: tickMs / 10,
 	/** How long writes wait for the first answer about a lost brick, if the connected servers' hekafsd is silent. */
 	witnessWaitMs: 2 * lostHostMs,
 	/** In a hook's rollout, a node that has not responded after this long counts as last seen. */

@@ -26,6 +26,7 @@ const ARCHIVED = [
 	'quarantine',
 	'copy',
 	'copy.pending',
+	'copy.seen',
 ];
 
 /**

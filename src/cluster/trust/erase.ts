@@ -42,7 +42,7 @@ const listCopies = ({state, brickDir}: LocalCopies): readonly string[] => [
 	// A scan that was interrupted has files beside the tree, and could add more while the directory exists.
 	getMirrorDirectory(state),
 	getRetiredDirectory(state),
-	`${getMirrorDirectory(state)}.pending`,
+	...['pending', 'seen'].map(suffix => `${getMirrorDirectory(state)}.${suffix}`),
 	...['quarantine', 'recovery', 'seed'].map(name => join(state, name)),
 	...['retired', '.recovering', '.seed'].map(name => join(brickDir, name)),
 ];

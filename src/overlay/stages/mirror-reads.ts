@@ -9,8 +9,10 @@ import {
 	type LockRequest,
 	type OpenReply,
 } from '../../fuse/filesystem.ts';
+import {type ChangedFile} from '../../store/mirror/dirty-queue.ts';
 import {type MirrorFile, type MirrorReader} from '../../store/mirror/reader.ts';
 import {type FileRecord, getIno, getSize} from '../../store/mirror/record.ts';
+import {computeNameKey} from '../../store/mirror/seen-marks.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, O} from '../../system/posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
@@ -88,6 +90,7 @@ class MirrorLocator {
 	readonly #joined = new Array<JoinedPath | undefined>(JOINED_PATHS).fill(undefined);
 	readonly #directories = new DirectoryMemo<Located>();
 	#uncommitted = {generation: 0, name: new Set<BytePath>(), listing: new Set<BytePath>()};
+	#marks: {readonly generation: number; readonly has: (key: bigint) => boolean} | undefined;
 
 	constructor(ctx: ThreadContext, view: MirrorReader, recent: RecentFiles | undefined) {
 		this.#recent = recent;
@@ -132,8 +135,7 @@ class MirrorLocator {
 		if (isErrno(found) ? found === ENOENT : getIno(found.record.statx) !== ino) {
 			if (!this.isOffline) return ESTALE;
 			// The mirror has yet to apply the rename, so a match is the earlier, possibly half-written temporary file.
-			if (this.#ctx.dirtyQueue.getSeenName(path) === 'present')
-				return this.#reconcile(EROFS, dentry, path, ino);
+			if (this.#getSeenName(dentry, path) === 'present') return this.#reconcile(EROFS, dentry, path, ino);
 			const renamed = this.#view.find(directory.path, ino);
 			found = renamed === undefined ? ESTALE : this.#at(renamed);
 		}
@@ -165,7 +167,7 @@ class MirrorLocator {
 		const directory = this.#findDirectory(parent, 0);
 		if (isErrno(directory)) return directory;
 		const path = joinPath(directory.path, toBytePath(name));
-		const seen = this.isOffline ? this.#ctx.dirtyQueue.getSeenName(path) : undefined;
+		const seen = this.isOffline ? this.#getSeenName({parent, name}, path) : undefined;
 		if (seen === 'absent') return ENOENT;
 		if (this.lacksCommit('name', path)) return EROFS;
 		return this.#reconcile(
@@ -204,7 +206,27 @@ class MirrorLocator {
 	#refuseIfOutdated(found: Located | Errno): Located | Errno {
 		if (isErrno(found) || !this.isOffline) return found;
 		const {statx} = found.record;
-		return getFileType(statx) !== S_IFDIR && this.#ctx.dirtyQueue.hasSeenFile(getIno(statx)) ? EROFS : found;
+		const ino = getIno(statx);
+		return getFileType(statx) !== S_IFDIR && (this.#ctx.dirtyQueue.hasSeenFile(ino) || this.#isMarked(ino))
+			? EROFS
+			: found;
+	}
+
+	/** Like `DirtyQueue.getSeenName`. A mark does not tell whether the name exists. */
+	#getSeenName({parent, name}: Dentry, path: BytePath): ChangedFile['seen'] {
+		const {dirtyQueue, inoOf} = this.#ctx;
+		return (
+			dirtyQueue.getSeenName(path) ??
+			(this.#isMarked(computeNameKey(inoOf(parent), name)) ? 'present' : undefined)
+		);
+	}
+
+	/** The marks also include changes that have failed or have just been mirrored, so they count only where needed. */
+	#isMarked(key: bigint): boolean {
+		if (!this.#ctx.dirtyQueue.lacksSeenChanges) return false;
+		const {generation} = this.#ctx.root;
+		if (generation !== this.#marks?.generation) this.#marks = {generation, has: this.#view.readSeenMarks()};
+		return this.#marks.has(key);
 	}
 
 	#at(path: BytePath): Located | Errno {

@@ -1,25 +1,35 @@
 /**
  * Queues for the mirror whatever a client has read from the servers and the mirror lacks. If quorum is lost before the
- * mirror has applied it, the mirror refuses that file instead of showing an older state (invariant P4).
+ * mirror has applied it, the mirror refuses that file instead of showing an older state (invariant P4), and likewise the
+ * other files of its transaction (invariant P19).
  */
 import {crc32} from 'node:zlib';
-import {type FilesystemOps} from '../../fuse/filesystem.ts';
+import {type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
+import {isReplacement} from '../../store/mirror/pending-commits.ts';
 import {type MirrorReader} from '../../store/mirror/reader.ts';
-import {getIno, getSize, isSameVersion, normalizeStatx} from '../../store/mirror/record.ts';
+import {type FileRecord, getIno, getSize, isSameVersion, normalizeStatx} from '../../store/mirror/record.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {type ThreadContext} from '../context.ts';
+import {type SeenClient} from '../seen-client.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeLocation, resolvePath} from '../tables/inode-table.ts';
 
 const NOTED_MAX = 256;
+
+/** What the mirror has at a path. */
+interface Mirrored {
+	readonly path: Buffer;
+	readonly record: FileRecord | Errno;
+}
 
 /** Stage that compares the results of the mount with the mirror. */
 export const withSeenChanges = (
 	ops: FilesystemOps,
 	mirror: MirrorReader,
 	{inodes, inoOf, dirtyQueue}: Pick<ThreadContext, 'inodes' | 'inoOf' | 'dirtyQueue'>,
+	seen: SeenClient,
 ): FilesystemOps => {
 	/** Keeps a polling client from filling the queue with the same change. */
 	const noted = new Set<string>();
@@ -32,32 +42,53 @@ export const withSeenChanges = (
 	};
 
 	/** Returns undefined if there is no mirror, or if the file has no name. */
-	const findMirrored = (location: InodeLocation) => {
+	const findMirrored = (location: InodeLocation): Mirrored | undefined => {
 		const path = resolvePath(inodes, location);
 		return path === null || isErrno(mirror.lookUp(''))
 			? undefined
 			: {path, record: mirror.lookUp(toBytePath(path))};
 	};
 
-	/** @param statx Undefined if the name does not exist. */
-	const compareAttributes = (location: InodeLocation, statx: Buffer | undefined): void => {
-		const found = findMirrored(location);
-		if (found === undefined) return;
-		const {path, record} = found;
-		if (statx === undefined) {
-			if (!isErrno(record) && isFirstNote(path, 'absent')) dirtyQueue.noteName(path, {seen: 'absent'});
-			return;
-		}
+	const compareAttributes = (
+		location: InodeLocation,
+		{path, record}: Mirrored,
+		{nodeid, statx}: Pick<Entry, 'nodeid' | 'statx'>,
+	): void => {
 		const ino = getIno(statx);
 		const isSameFile = !isErrno(record) && getIno(record.statx) === ino;
 		// A directory's attributes change with each entry. Refusing it would hide everything below it.
 		if (isSameFile && getFileType(statx) === S_IFDIR) return;
 		const current = normalizeStatx(statx);
-		if ((isSameFile && isSameVersion(record.statx, current)) || !isFirstNote(path, String(crc32(current))))
-			return;
+		if (isSameFile && isSameVersion(record.statx, current)) return;
+		const isFirst = isFirstNote(path, String(crc32(current)));
 		// Only a lookup proves which file has the name.
-		if (isSameFile || location.name === undefined) dirtyQueue.noteRead(ino, path);
-		else dirtyQueue.noteName(path, {seen: 'present'});
+		if (isSameFile || location.name === undefined) {
+			if (isFirst) dirtyQueue.noteRead(ino, path);
+			seen.mark({nodeid});
+		} else {
+			if (isFirst) dirtyQueue.noteName(path, {seen: 'present'});
+			seen.mark(location);
+		}
+	};
+
+	/**
+	 * @param entry Undefined if the name does not exist.
+	 * @returns As `SeenClient.awaitCommits`.
+	 */
+	const compareEntry = (parent: number, name: Buffer, entry: Entry | undefined): 0 | Errno => {
+		const location = {nodeid: parent, name};
+		const found = findMirrored(location);
+		const mirrored = found === undefined || isErrno(found.record) ? undefined : found.record;
+		if (found === undefined || (entry === undefined && mirrored === undefined)) return 0;
+		const mayBeCommitted = entry === undefined || isReplacement(mirrored, entry.statx);
+		const result = mayBeCommitted ? seen.awaitCommits(parent, name) : 0;
+		if (result !== 0) return result;
+		if (entry !== undefined) compareAttributes(location, found, entry);
+		else {
+			if (isFirstNote(found.path, 'absent')) dirtyQueue.noteName(found.path, {seen: 'absent'});
+			seen.mark(location);
+		}
+		return 0;
 	};
 
 	/** The file may have changed since its attributes were read. Only a read of the whole file can be compared. */
@@ -67,22 +98,26 @@ export const withSeenChanges = (
 		const {statx, crc} = found.record;
 		if (!isAtEnd && content.length !== getSize(statx)) return;
 		const actual = crc32(content);
-		if (actual !== crc && isFirstNote(found.path, String(actual)))
-			dirtyQueue.noteRead(inoOf(nodeid), found.path);
+		if (actual === crc) return;
+		if (isFirstNote(found.path, String(actual))) dirtyQueue.noteRead(inoOf(nodeid), found.path);
+		seen.mark({nodeid});
 	};
 
 	return {
 		...ops,
 		lookup(caller, parent, name) {
 			const entry = ops.lookup(caller, parent, name);
-			if (!isErrno(entry))
-				compareAttributes({nodeid: parent, name}, entry.nodeid === 0 ? undefined : entry.statx);
-			else if (entry === Errno.ENOENT) compareAttributes({nodeid: parent, name}, undefined);
-			return entry;
+			if (isErrno(entry) && entry !== Errno.ENOENT) return entry;
+			const existing = isErrno(entry) || entry.nodeid === 0 ? undefined : entry;
+			const result = compareEntry(parent, name, existing);
+			if (result !== 0 && existing !== undefined) ops.undo({nodeid: existing.nodeid});
+			return result || entry;
 		},
 		getattr(caller, nodeid, fh) {
 			const reply = ops.getattr(caller, nodeid, fh);
-			if (!isErrno(reply) && nodeid !== ROOT_NODEID) compareAttributes({nodeid}, reply.statx);
+			if (isErrno(reply) || nodeid === ROOT_NODEID) return reply;
+			const found = findMirrored({nodeid});
+			if (found !== undefined) compareAttributes({nodeid}, found, {nodeid, statx: reply.statx});
 			return reply;
 		},
 		read(caller, nodeid, fh, offset, into) {

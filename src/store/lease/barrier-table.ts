@@ -1,5 +1,6 @@
 /** The barriers that this node has last found in the volume, in shared memory (ADR-0096). Times are from `monotonicMs`. */
 import {crc32} from 'node:zlib';
+import {type Errno} from '../../system/posix/errno.ts';
 import {SharedLock} from '../../system/util/shared-lock.ts';
 import {type Scope, WHOLE_TREE, parseAnnouncement, isBarrier} from './protocol.ts';
 
@@ -12,8 +13,10 @@ const BARRED_AT = 5;
 /** A checksum of the barriers' names, and until when requests wait for these barriers. */
 const NAMES = 6;
 const DEADLINE = 7;
-const SCOPE_COUNT = 8;
-const SCOPES = 9;
+/** A version without a barrier, under which the journals have been read. */
+const FOLLOWED_VERSION = 8;
+const SCOPE_COUNT = 9;
+const SCOPES = 10;
 /** A longer list is replaced by the whole tree. */
 const SCOPES_MAX = 64;
 export const BARRIER_TABLE_SLOTS = SCOPES + SCOPES_MAX;
@@ -77,6 +80,22 @@ export class BarrierTable {
 					numbers[READ_AT]! >= sinceMs &&
 					versions[READ_VERSION] === versions[LISTED_VERSION]),
 		);
+	}
+
+	/**
+	 * Reads the journals, unless no transaction can have ended since an earlier call.
+	 * @param sinceMs As for `isCurrent`.
+	 * @returns 0, or the error of `readJournals`.
+	 */
+	followCommits(sinceMs: number, readJournals: () => 0 | Errno): 0 | Errno {
+		const [numbers, versions] = [this.#numbers, this.#versions];
+		const version = this.isCurrent(sinceMs)
+			? this.#lock.run(() => (numbers[SCOPE_COUNT] === 0 ? versions[LISTED_VERSION]! : 0n))
+			: 0n;
+		if (version !== 0n && version === Atomics.load(versions, FOLLOWED_VERSION)) return 0;
+		const result = readJournals();
+		if (result === 0) Atomics.store(versions, FOLLOWED_VERSION, version);
+		return result;
 	}
 
 	/** The scopes that have a barrier. */

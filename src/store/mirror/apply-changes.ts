@@ -5,12 +5,15 @@ import {type PathIndex} from './path-index.ts';
 import {countLinks, getIno} from './record.ts';
 import {type Scan} from './scan.ts';
 
+/** The fields of a change that identify its file or name. */
+export type ChangeLocation = Pick<ChangedFile, 'path' | 'file' | 'directory'>;
+
 /**
  * Returns the paths that a change may concern. The reported path is outdated if another node had renamed an open file
  * or a working directory, so the inode numbers decide. An inode that the mirror lacks needs no update: it is read
  * when the change that gave it its name is applied.
  */
-export const listPaths = ({path, file, directory}: ChangedFile, index: PathIndex): readonly BytePath[] => [
+export const listPaths = ({path, file, directory}: ChangeLocation, index: PathIndex): readonly BytePath[] => [
 	...(path === null ? [] : [path, ...index.get(directory).map(each => joinPath(each, getBaseName(path)))]),
 	...index.get(file),
 ];

@@ -11,8 +11,12 @@ const HEAD = 0;
 const APPLIED = 1;
 /** Header slot: counts the modifications of the mirror. */
 const REVISION = 2;
+/** Header slot: `markEpoch` in the upper bits, and the value of `setUnqueuedMarks` in the lowest. */
+const MARKS = 3;
 const HEADER_SLOTS = 4;
 const ENTRIES = 2048;
+/** How many unapplied entries are searched for `seen`. Leaves room for those that are added during the search. */
+const SEEN_MAX = ENTRIES - ENTRIES / 8;
 /** An entry holds a sequence number, the path length, two flags, two inode numbers and the path. */
 const ENTRY_BYTES = 384;
 const LENGTH = 4;
@@ -170,10 +174,31 @@ export class DirtyQueue {
 
 	#readUnapplied(): {readonly from: number; readonly changes: readonly ChangedFile[]} {
 		const {head} = this;
-		// Leaves room for the entries that are added during the read.
-		const from =
-			(head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, ENTRIES - ENTRIES / 8)) | 0;
+		const from = (head - Math.min((head - Atomics.load(this.#slots, APPLIED)) >>> 0, SEEN_MAX)) | 0;
 		return {from, changes: this.readFrom(from)?.changes ?? []};
+	}
+
+	/** Whether only `SeenMarks` has all changes that clients on this node know of. */
+	get lacksSeenChanges(): boolean {
+		const unapplied = (this.head - Atomics.load(this.#slots, APPLIED)) >>> 0;
+		return unapplied > SEEN_MAX || (Atomics.load(this.#slots, MARKS) & 1) === 1;
+	}
+
+	/** Records whether `SeenMarks` has marks of changes that this queue never had, as from an earlier process. */
+	setUnqueuedMarks(exist: boolean): void {
+		if (exist) Atomics.or(this.#slots, MARKS, 1);
+		else Atomics.and(this.#slots, MARKS, ~1);
+	}
+
+	/** A mark that was requested in the current epoch covers all entries so far, and need not be requested again. */
+	get markEpoch(): number {
+		return Atomics.load(this.#slots, MARKS) >>> 1;
+	}
+
+	/** Changes `markEpoch`. Returns the position after all entries that rely on the marks of the earlier epochs. */
+	endMarkEpoch(): number {
+		Atomics.add(this.#slots, MARKS, 2);
+		return this.head;
 	}
 
 	/** Serializes the unapplied changes that clients on this node know of, oldest first. */

@@ -34,7 +34,7 @@ import {
 import {Scan, ScanAbortedError, type ScanOptions} from './scan.ts';
 import {openRoot} from './source.ts';
 import {listNames, MirrorStore} from './store.ts';
-import {applyChanges, listPaths} from './apply-changes.ts';
+import {applyChanges, type ChangeLocation, listPaths} from './apply-changes.ts';
 
 const debug = createDebug('hekafs:mirror');
 
@@ -213,6 +213,18 @@ export class MirrorFollower {
 		if (queued === undefined || ((queued.next - head) | 0) < 0) return undefined;
 		if (queued.changes.some(({file, path}) => file === 0n && path === null)) return undefined;
 		return [...this.#retries.paths, ...queued.changes.flatMap(change => listPaths(change, this.#index))];
+	}
+
+	/**
+	 * Whether the changes that were queued before a position are in the mirror, and on disk.
+	 * @param location Considers only the changes of this file or name.
+	 */
+	hasMirrored(position: number, location: ChangeLocation | undefined): boolean {
+		if (this.#progress.isBehind || !this.#progress.hasConsumed(position)) return false;
+		if (this.#retries.size === 0) return true;
+		return (
+			location !== undefined && !listPaths(location, this.#index).some(path => this.#retries.covers(path))
+		);
 	}
 
 	/** Starts the full scan that `catchUp` waits for, if any, regardless of the rate limit. */
@@ -436,6 +448,8 @@ export class MirrorFollower {
 		let result: T;
 		try {
 			result = await use(scan);
+			// Once the changes count as applied, clients read them from the mirror and their marks are removed.
+			await this.#store.syncChanges();
 		} finally {
 			close(root);
 			for (const difference of differences) onDifference?.(...difference);

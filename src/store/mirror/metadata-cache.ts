@@ -2,7 +2,7 @@
 import {type Clock} from '../../system/util/wait.ts';
 import {type MirrorMetadata} from './record.ts';
 
-/** Changes are synced to disk after a pause of this length, or after DURABLE_WITHIN_MS if there is no pause. */
+/** The metadata is synced to disk after a pause of this length, or after DURABLE_WITHIN_MS if there is no pause. */
 const DURABLE_AFTER_MS = 3000;
 const DURABLE_WITHIN_MS = 10_000;
 /**

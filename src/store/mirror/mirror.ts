@@ -1,11 +1,14 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
 import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
+import {isRetryable} from '../journal/ports.ts';
 import {type StoreNode} from '../node.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
+import {Errno} from '../../system/posix/errno.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
+import {times} from '../../system/times.ts';
 import {
 	assumeBytePath,
 	type BytePath,
@@ -14,12 +17,14 @@ import {
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {type Task} from '../../system/util/tasks.ts';
-import {type RemoteChange} from './dirty-queue.ts';
+import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {DirtyQueue, type RemoteChange} from './dirty-queue.ts';
 import {MirrorFollower, type MirrorFollowerOptions} from './follower.ts';
 import {PendingCommits} from './pending-commits.ts';
 import {type TreeQuota} from './quota.ts';
 import {type MirrorMetadata} from './record.ts';
 import {ScanAbortedError} from './scan.ts';
+import {type SeenMark, SeenMarks} from './seen-marks.ts';
 
 /** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
@@ -38,6 +43,13 @@ export interface MirrorState {
 	/** Why the mirror is not being updated. */
 	readonly problem: string | undefined;
 }
+
+/** What a worker thread asks of the main thread before a client learns of a state that the mirror lacks. */
+export type SeenRequest =
+	/** Write these marks to the disk. */
+	| {readonly kind: 'mark'; readonly marks: readonly SeenMark[]}
+	/** Learn the paths of all transactions that have ended. */
+	| {readonly kind: 'commits'};
 
 /** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
 export interface MirrorOverlay {
@@ -96,10 +108,14 @@ const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonl
 export class Mirror {
 	readonly #follower: MirrorFollower;
 	readonly #commits: PendingCommits;
+	readonly #marks: SeenMarks;
+	readonly #queue: DirtyQueue;
 	readonly #overlay: MirrorOverlay;
 	readonly #node: () => ClusterNode;
 	#followed = 0;
 	#isStopped = false;
+	/** Whether a call of `awaitDisk` has timed out, and its writes have yet to end. */
+	#isDiskStalled = false;
 	readonly #options: MirrorOptions;
 	readonly #checks: Task;
 	/** Whether the last decision of the control loop has verified the current mount. */
@@ -131,6 +147,8 @@ export class Mirror {
 			},
 		});
 		this.#commits = new PendingCommits(options.directory, this.#follower, tasks);
+		this.#queue = new DirtyQueue(overlay.changed);
+		this.#marks = new SeenMarks(options.directory, this.#queue, this.#follower, tasks);
 		this.#overlay = overlay;
 		this.#node = node;
 		this.#options = options;
@@ -191,9 +209,57 @@ export class Mirror {
 		const recent = records.filter(({timeMs}) => timeMs > sinceMs);
 		this.#follower.queueRemoteChanges(recent.flatMap(record => this.#summarize(record) ?? toChanges(record)));
 		const mirroredMs = areNew ? 0 : (this.#getMetadata()?.checkedMs ?? Date.now()) - RECENT_MS;
-		this.#commits.add(
-			records.filter(({transaction, timeMs}) => transaction !== undefined && timeMs > mirroredMs),
+		const committed = records.filter(
+			({transaction, timeMs}) => transaction !== undefined && timeMs > mirroredMs,
 		);
+		this.#commits.add(committed);
+		// The reader of a committed file then requests its mark again, and so waits until these paths are on disk.
+		if (committed.length > 0) this.#queue.endMarkEpoch();
+	}
+
+	/**
+	 * Serves a worker's request. Never rejects.
+	 * @returns 0; -ENOTCONN if the mount is unavailable; -EAGAIN if the client may get its reply, but the transactions are
+	 *   not known yet.
+	 */
+	async handleSeen(request: SeenRequest): Promise<0 | Errno> {
+		if (request.kind === 'commits') return this.#readCommits();
+		this.#marks.add(request.marks);
+		await this.awaitDisk();
+		return 0;
+	}
+
+	async #readCommits(): Promise<0 | Errno> {
+		const reading = this.#options.readJournals(false).then(
+			() => 0 as const,
+			// An internal file in split brain must not stop the reads.
+			(error: unknown) => (isRetryable(error) ? Errno.ENOTCONN : 0),
+		);
+		if (this.#basis !== undefined) return reading;
+		// After a start, all journals are read from their beginning, which can outlast a request's deadline.
+		const waitMs = this.#marks.coversEverything ? 0 : times.markWaitMs;
+		const result = await withTimeout(reading, waitMs, () => undefined, this.#node().tasks.clock);
+		if (result !== undefined) return result;
+		this.#marks.addEverything();
+		await this.awaitDisk();
+		return Errno.EAGAIN;
+	}
+
+	/**
+	 * Resolves when the marks and the paths of the known transactions are on disk. Does not wait for a disk that fails or
+	 * stalls, because the node then keeps working through the servers (invariant P14). Never rejects.
+	 */
+	async awaitDisk(): Promise<void> {
+		if (this.#isDiskStalled) return;
+		const saving = Promise.allSettled([this.#marks.save(), this.#commits.save()]);
+		const onTimeout = (): void => {
+			this.#isDiskStalled = true;
+			void saving.then(async () => {
+				this.#isDiskStalled = false;
+				await this.awaitDisk();
+			});
+		};
+		await withTimeout(saving, times.markWaitMs, onTimeout, this.#node().tasks.clock);
 	}
 
 	/**
@@ -331,6 +397,18 @@ export class Mirror {
 		this.#isStopped = true;
 		// A check may hang in the mount.
 		void this.#checks.stop();
+		// After the next start, the files that are still marked are unreadable until there is a quorum.
+		if (!this.#follower.isServed && this.#marks.size > 0) {
+			this.#follower.catchUp();
+			const schedule = {
+				intervalMs: times.markPollMs,
+				timeoutMs: times.markWaitMs,
+				clock: this.#node().tasks.clock,
+			};
+			await pollUntil(() => this.#marks.size === 0, schedule);
+			await this.awaitDisk();
+		}
+		this.#marks.stop();
 		this.#commits.stop();
 		await this.#follower.stop();
 	}

@@ -11,6 +11,7 @@ import {
 	getSize,
 	MIRROR_TREE_NAME,
 } from './record.ts';
+import {readSeenMarks} from './seen-marks.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {close, lseek, O, openat, pread} from '../../system/posix/files.ts';
 import {AT_FDCWD, cstring, type CString} from '../../system/posix/libc.ts';
@@ -81,6 +82,11 @@ export class MirrorReader {
 				return describeEntryState(isErrno(record) ? null : decodeStatx(record.statx)) === state ? [] : [path];
 			},
 		);
+	}
+
+	/** See `readSeenMarks`. */
+	readSeenMarks(): (key: bigint) => boolean {
+		return this.#directory === undefined ? () => false : readSeenMarks(this.#directory);
 	}
 
 	/** Returns the root's `struct statx`, or undefined if there is no mirror. */

@@ -147,6 +147,7 @@ export class MirrorStore {
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
 	#nameCounter = 0;
 	readonly #changeLock = pLimit(1);
+	readonly #syncLock = pLimit(1);
 	/** Directories of the tree with changes that may not be on disk yet. */
 	readonly #unsynced = new Set<BytePath>();
 	/** The number of names and content bytes in the tree and in staged directories. */
@@ -318,11 +319,22 @@ export class MirrorStore {
 		this.#onChanged();
 	}
 
+	/** Resolves when all changes so far are on disk. */
+	async syncChanges(): Promise<void> {
+		await this.#syncLock(async () => {
+			for (const path of Array.from(this.#unsynced)) {
+				this.#unsynced.delete(path);
+				await this.#syncDirectory(path).catch((error: unknown) => {
+					this.#unsynced.add(path);
+					throw error;
+				});
+			}
+		});
+	}
+
 	/** Syncs all changes to disk, followed by the metadata that describes them. */
 	async sync(metadata: MirrorMetadata): Promise<void> {
-		const paths = [...this.#unsynced];
-		this.#unsynced.clear();
-		for (const path of paths) await this.#syncDirectory(path);
+		await this.syncChanges();
 		await this.#syncDirectory('', async root => {
 			// The tree may have been replaced by another filesystem's tree.
 			if ((await fetchMirrorMetadata(this.directory))?.filesystem === metadata.filesystem)

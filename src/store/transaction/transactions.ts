@@ -74,6 +74,8 @@ export interface TransactionsOptions extends BarriersOptions {
 	readonly leases: () => Pick<Leases, 'readBasis' | 'invalidate' | 'listOutdatedPaths'> | undefined;
 	readonly overlay: () => JournalOverlay & {readonly leases: LeaseTable; readonly quota: TreeQuota};
 	readonly mirrorDirectory: string;
+	/** See `Mirror.awaitDisk`. */
+	readonly awaitMirrorDisk?: () => Promise<void>;
 	readonly isServer: () => boolean;
 	/** See `Overlay.requireLocks`. */
 	readonly requireLocks: (pid: number) => Promise<void>;
@@ -406,7 +408,8 @@ export class Transactions {
 			[flushJournal, flushHistory].map(async flush => pollUntil(flush, {...FLUSH, clock: this.#clock})),
 		);
 		if (needsScan || journal.figures.dropped !== dropped || isWritten !== true) await leases()?.invalidate();
-		await this.#informPeers();
+		// The mirror of this node must not show the former files after a power cut.
+		await Promise.all([this.#informPeers(), this.#options.awaitMirrorDisk?.()]);
 	}
 
 	/** A node that shows one new file and then loses quorum must know which other files its mirror lacks. */

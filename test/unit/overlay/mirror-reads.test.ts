@@ -14,6 +14,7 @@ import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
 import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
 import {type JournalRecord} from '../../../src/store/journal/format.ts';
 import {PendingCommits, readPendingCommits} from '../../../src/store/mirror/pending-commits.ts';
+import {SeenMarks} from '../../../src/store/mirror/seen-marks.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
@@ -44,6 +45,19 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	fs.mkdirSync(mirror.at(`${WRITERS}/scopes`), {recursive: true});
 	for (const [name, text] of Object.entries(files)) mirror.write(name, text);
 	await mirror.scan();
+	const fixture = start(mirror);
+	/** Returns the operations after a reboot without quorum. */
+	const reboot = async (): Promise<FilesystemOps> => {
+		await fixture.marks.save();
+		const next = start(mirror);
+		next.loseQuorum();
+		return next.ops;
+	};
+	return {...fixture, reboot};
+};
+
+/** Creates the overlay's operations with new shared memory, as after a reboot. */
+const start = (mirror: ScratchMirror) => {
 	const gate = new Gate();
 	const shared = createSharedState(gate.buffer, 64);
 	const tables = openTables(shared);
@@ -61,8 +75,17 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 	const fates = new Map<bigint, InodeFate>();
 	/** The node IDs whose pages the kernel was told to drop. */
 	const dropped: number[] = [];
+	const marks = new SeenMarks(mirror.directory, dirtyQueue, {hasMirrored: () => false}, mirror.tasks);
+	marks.stop();
+	const journals = {read: (): 0 | Errno => 0};
 	const ops = createFilesystem({
 		dropPages: nodeid => dropped.push(nodeid),
+		// Only the marks that a request has waited for count.
+		seenChannel: request => () => {
+			if (request.kind === 'commits') return journals.read();
+			marks.add(request.marks);
+			return 0;
+		},
 		findInode: ino => fates.get(ino),
 		tables,
 		checkLinkedWrite: undefined,
@@ -85,6 +108,9 @@ const setUp = async (t: ExecutionContext, files: Readonly<Record<string, string>
 		leases,
 		dropped,
 		recent: tables.recent,
+		dirtyQueue,
+		marks,
+		journals,
 		/** Replaces a file as another node would, whose history records the last state. */
 		replace: (name: string, text: string): void => {
 			const last = Buffer.alloc(STATX_SIZE);
@@ -345,6 +371,107 @@ test('without quorum, refuses the paths of a transaction until the mirror has th
 	t.deepEqual(listPending(), outdated);
 	outdated = [];
 	await until('the list is empty', () => listPending().length === 0);
+});
+
+const lookUpNodeid = (ops: FilesystemOps, name: string): number =>
+	// Cast: the file exists.
+	(ops.lookup(CALLER, ROOT_NODEID, cstring(name)) as Entry).nodeid;
+
+test('after a reboot without quorum, refuses exactly the files that clients had changed or seen changed', async t => {
+	const own = ['saved', 'rewritten', 'appended', 'restricted', 'unlinked'];
+	const seen = ['changed', 'replaced', 'removed'];
+	const others = ['same', 'unseen', 'refused'];
+	const files = Object.fromEntries([...own, ...seen, ...others].map(name => [name, 'old']));
+	const {mirror, ops, replace, update, loseQuorum, reboot} = await setUp(t, files);
+	fs.linkSync(mirror.at('appended'), mirror.at('link'));
+	await update();
+	const refused = lookUpNodeid(ops, 'refused');
+	openToWrite(ops, 'temporary')('new');
+	ops.rename(CALLER, ROOT_NODEID, cstring('temporary'), ROOT_NODEID, cstring('saved'), 0);
+	ops.open(CALLER, lookUpNodeid(ops, 'rewritten'), O.WRONLY | O.TRUNC, false);
+	const appended = lookUpNodeid(ops, 'appended');
+	// Cast: the file exists.
+	const {fh} = ops.open(CALLER, appended, O.WRONLY, false) as OpenReply;
+	ops.write(CALLER, appended, fh, 3n, 0, Buffer.from('er'), false);
+	ops.setattr(CALLER, lookUpNodeid(ops, 'restricted'), {...EMPTY_SETATTR, mode: 0o600});
+	ops.unlink(CALLER, ROOT_NODEID, cstring('unlinked'));
+	openToWrite(ops, 'created')();
+	for (const name of ['changed', 'unseen']) mirror.write(name, 'newer');
+	replace('replaced', 'newer');
+	fs.rmSync(mirror.at('removed'));
+	t.deepEqual(readAll(ops, [...seen, 'same', 'never']), ['newer', 'newer', 'ENOENT', 'old', 'ENOENT']);
+	loseQuorum();
+	t.is(ops.setattr(CALLER, refused, {...EMPTY_SETATTR, size: 0n}), Errno.EROFS);
+
+	const rebooted = await reboot();
+	for (const name of [...own, ...seen, 'link', 'created']) t.is(open(rebooted, name)(), 'EROFS', name);
+	t.deepEqual(readAll(rebooted, [...others, 'never']), ['old', 'old', 'old', 'ENOENT']);
+});
+
+test('without quorum, refuses a changed file after the queue has lost its change', async t => {
+	const {ops, marks, recent, dirtyQueue, loseQuorum} = await setUp(t, {first: 'old', same: 'old'});
+	openToWrite(ops, 'first')('new');
+	for (let i = 0; i < 5000; i++) dirtyQueue.noteName(Buffer.from(`other-${i}`));
+	recent.clear();
+	await marks.save();
+	loseQuorum();
+	t.deepEqual(readAll(ops, ['first', 'same']), ['EROFS', 'old']);
+});
+
+test('requests a mark again once its epoch has ended', async t => {
+	const {ops, marks, dirtyQueue} = await setUp(t, {conf: 'old'});
+	const nodeid = lookUpNodeid(ops, 'conf');
+	const requests: unknown[] = [];
+	marks.add = added => void requests.push(added);
+	const change = (): unknown => ops.setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o600});
+	change();
+	change();
+	t.is(requests.length, 1);
+	// This ends the epoch while the change runs.
+	marks.add = added => {
+		if (requests.push(added) === 2) dirtyQueue.endMarkEpoch();
+	};
+	dirtyQueue.endMarkEpoch();
+	change();
+	t.is(requests.length, 3);
+});
+
+/** Sets up a node whose mirror and journal reader have missed a commit that replaces `a` and `b`, and removes `c`. */
+const missCommit = async (t: ExecutionContext) => {
+	const fixture = await setUp(t, {a: 'old', b: 'old', c: 'old', same: 'old'});
+	const {mirror, replace, journals, dirtyQueue} = fixture;
+	for (const name of ['a', 'b']) replace(name, 'new');
+	fs.rmSync(mirror.at('c'));
+	const reads = {count: 0};
+	journals.read = () => {
+		reads.count++;
+		for (const name of ['a', 'b', 'c']) dirtyQueue.noteName(Buffer.from(name), {seen: 'committed'});
+		return 0;
+	};
+	return {...fixture, reads};
+};
+
+for (const [shown, result] of [
+	['a', 'new'],
+	['c', 'ENOENT'],
+] as const)
+	test(`shows no old file of a missed commit after the servers have given ${result} for one`, async t => {
+		const {ops, reads, loseQuorum} = await missCommit(t);
+		t.deepEqual([open(ops, 'same')(), reads.count], ['old', 0]);
+		t.deepEqual([...readAll(ops, [shown, shown]), reads.count], [result, result, 1]);
+		loseQuorum();
+		t.deepEqual(readAll(ops, ['b', 'same']), ['EROFS', 'old']);
+	});
+
+test('shows only the old release of a missed commit if quorum is lost while the journals are read', async t => {
+	for (const result of [Errno.ENOTCONN, 0] as const) {
+		const {ops, journals, loseQuorum} = await missCommit(t);
+		journals.read = () => {
+			loseQuorum();
+			return result;
+		};
+		t.deepEqual(readAll(ops, ['a', 'b', 'c']), ['old', 'old', 'old']);
+	}
 });
 
 /** Sets up a proved mirror with one file, and the requests that the kernel sends for it. */

@@ -1,12 +1,19 @@
 /** How remote journals drive the mirror. In a large cluster, the next full scan can be an hour away. */
-import test from 'ava';
+import {execFileSync} from 'node:child_process';
+import {renameSync} from 'node:fs';
+import {open} from 'node:fs/promises';
+import test, {type ExecutionContext} from 'ava';
 import {Gate} from '../../../../src/membership/gate.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
 import {type ClusterNode, Mirror} from '../../../../src/store/mirror/mirror.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 import {TreeQuota} from '../../../../src/store/mirror/quota.ts';
+import {readSeenMarks} from '../../../../src/store/mirror/seen-marks.ts';
+import {HekafsError} from '../../../../src/system/errors.ts';
+import {Errno} from '../../../../src/system/posix/errno.ts';
+import {times} from '../../../../src/system/times.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
-import {ScratchMirror} from '../../../support/scratch-mirror.ts';
+import {ScratchMirror, until} from '../../../support/scratch-mirror.ts';
 import {createStoreNode} from '../../../support/store-node.ts';
 
 test('queues new records of any age with their inode numbers, and requests a full scan after a gap', async t => {
@@ -108,4 +115,58 @@ test('checks the mirror between decisions of the control loop, and only while th
 	mirror.tick(true, 3, false);
 	await clock.advance(0);
 	t.is(checks, 4);
+});
+
+/** Creates a mirror that follows no mount, and has a clock that stands still. */
+const createIdleMirror = (t: ExecutionContext, readJournals: () => Promise<void>) => {
+	const [{directory}, clock, changed] = [new ScratchMirror(t), new FakeClock(), createDirtyQueueBuffer()];
+	const node = {
+		...createStoreNode(new Gate(), t.log, clock),
+		state: undefined,
+		current: undefined,
+		switching: {isDeferred: false},
+		scaleInterval: (ms: number) => ms,
+	};
+	const options = {
+		directory,
+		isHealed: () => true,
+		onProblem: t.fail,
+		readBasis: () => t.fail(),
+		readJournals,
+	};
+	const overlay = {changed, quota: new TreeQuota(), serveMirror: () => t.fail(), serveMount: () => t.fail()};
+	const mirror = new Mirror(options, overlay, () => node);
+	return {mirror, directory, clock, queue: new DirtyQueue(changed)};
+};
+
+const markFile = async (mirror: Mirror, file: bigint): Promise<unknown> =>
+	mirror.handleSeen({kind: 'mark', marks: [{key: file, file, path: null, directory: 0n}]});
+
+test('replies once a mark is on disk, and waits only once for a stalled disk', async t => {
+	const working = createIdleMirror(t, () => t.fail());
+	await markFile(working.mirror, 7n);
+	t.true(readSeenMarks(working.directory)(7n));
+
+	const {mirror, directory, clock} = createIdleMirror(t, () => t.fail());
+	// Opening a FIFO blocks until it has a reader.
+	execFileSync('mkfifo', [`${directory}.seen`]);
+	const first = markFile(mirror, 7n);
+	await clock.advance(times.markWaitMs);
+	t.deepEqual([await first, await markFile(mirror, 8n)], [0, 0]);
+	renameSync(`${directory}.seen`, `${directory}.fifo`);
+	await using _reader = await open(`${directory}.fifo`, 'r+');
+	await until('the marks are written', () => [7n, 8n].every(readSeenMarks(directory)));
+});
+
+test('fails a read whose transaction may be unknown, but marks everything instead during the first read of the journals', async t => {
+	const lost = createIdleMirror(t, async () => Promise.reject(new HekafsError('HEKAFS_MOUNT_LOST', 'lost')));
+	t.is(await lost.mirror.handleSeen({kind: 'commits'}), Errno.ENOTCONN);
+
+	const {mirror, directory, clock, queue} = createIdleMirror(t, async () => new Promise(() => undefined));
+	const reply = mirror.handleSeen({kind: 'commits'});
+	await clock.advance(times.markWaitMs);
+	t.deepEqual(
+		[await reply, readSeenMarks(directory)(7n), queue.lacksSeenChanges],
+		[Errno.EAGAIN, true, true],
+	);
 });

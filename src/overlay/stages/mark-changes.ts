@@ -1,0 +1,43 @@
+/** Marks each changed file and name on the local disk before the reply; see src/store/mirror/seen-marks.ts. */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
+import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
+import {O} from '../../system/posix/files.ts';
+import {type SeenClient} from '../seen-client.ts';
+import {type InodeLocation} from '../tables/inode-table.ts';
+
+const ofFile = (_caller: Caller, nodeid: number): InodeLocation[] => [{nodeid}];
+const ofName = (_caller: Caller, nodeid: number, name: Buffer): InodeLocation[] => [{nodeid, name}];
+
+/** Stage that runs each mutation in `SeenClient.change`. */
+export const withMarks = (ops: FilesystemOps, seen: SeenClient): FilesystemOps => {
+	const change =
+		<A extends readonly unknown[], T>(
+			operation: (...args: A) => T,
+			locate: NoInfer<(...args: A) => readonly InodeLocation[]>,
+		) =>
+		(...args: A): T =>
+			seen.change(locate(...args), () => operation(...args));
+	const truncate = change(ops.open, ofFile);
+	return {
+		...ops,
+		setattr: change(ops.setattr, ofFile),
+		symlink: change(ops.symlink, ofName),
+		mknod: change(ops.mknod, ofName),
+		mkdir: change(ops.mkdir, ofName),
+		link: change(ops.link, (caller, _nodeid, parent, name) => ofName(caller, parent, name)),
+		unlink: change(ops.unlink, ofName),
+		rmdir: change(ops.rmdir, ofName),
+		rename: change(ops.rename, (caller, parent, name, newParent, newName) => [
+			...ofName(caller, parent, name),
+			...ofName(caller, newParent, newName),
+		]),
+		create: change(ops.create, ofName),
+		open: (caller, nodeid, flags, kill) =>
+			((flags & O.TRUNC) === 0 ? ops.open : truncate)(caller, nodeid, flags, kill),
+		write: change(ops.write, ofFile),
+		fallocate: change(ops.fallocate, ofFile),
+		copyFileRange: change(ops.copyFileRange, (caller, _from, {nodeid}) => ofFile(caller, nodeid)),
+		setxattr: change(ops.setxattr, ofFile),
+		removexattr: change(ops.removexattr, ofFile),
+	};
+};
