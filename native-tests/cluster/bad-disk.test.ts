@@ -32,6 +32,10 @@ const PAUSE_MAX_MS = 10_000;
 /** As in lost-server.test.ts: the outcome of one exclusive operation may be unknown when a brick disconnects. */
 const IN_FLIGHT_FAILURE = /^(append|mkdir) EIO /;
 
+/** Reads `from-h1` until it has its new content. Prints each other result, with the reason codes before and after it. */
+const LIST_STALE_READS = `cd "$1"; while before=$(cut -f1 .hekafs/reason); text=$(cat from-h1 2>&1); [ "$text" != 'after the stall' ]
+	do echo $text: $before, $(cut -f1 .hekafs/reason); sleep 0.02; done`;
+
 /** Waits until every node names h3, its device and the fault. */
 const waitForWithdrawal = async (cluster: Cluster, fault: string): Promise<void> => {
 	const cause = `its brick is withdrawn: the disk of /var/lib/hekafs/bricks/\\S+ \\(/dev/loop\\d+\\) ${fault}`;
@@ -181,7 +185,13 @@ nativeTest(NEEDS, 'a server with a stalled disk stays in service if the quorum n
 		t.deepEqual(h3.processes('--process-name brick'), [brick]);
 	}
 	// A node whose mount has hung reads its mirror until it notices the quorum, which h1 may do first.
-	await waitFor(async () => (await fetchStatus(h3)).gate.state === 'open', {what: 'h3 has a quorum'});
+	await h1.writeFile(`${ROOT}/from-h1`, 'after the stall');
+	const stale = (await h3.shell(LIST_STALE_READS, [ROOT])).split('\n').slice(0, -1);
+	t.log(`${stale.length} reads have missed the write`);
+	t.deepEqual(
+		stale.filter(line => !line.includes('reading-mirror')),
+		[],
+	);
 	await checkReadsAndWrites(t, cluster, h3);
 	await h2.healNet();
 	await waitUntilReconnected(t, cluster);

@@ -427,10 +427,10 @@ export const reasonFor = {
 			'Restore each file with the command in the log of hekafsd, or `touch` it to accept its content.',
 		),
 	/** Gives a timestamp instead of an age, so that the text does not change constantly. */
-	readingMirror: (checkedAt: Date) =>
+	readingMirror: (checkedAt?: Date) =>
 		reason(
 			'reading-mirror',
-			`reads are served from this node's mirror, as of ${checkedAt.toISOString()}`,
+			`reads are served from this node's mirror${checkedAt === undefined ? '' : `, as of ${checkedAt.toISOString()}`}`,
 			'Wait: reads return to the cluster as soon as it responds. The other reasons explain why it does not.',
 		),
 	mirrorIncomplete: (problem: string) =>

@@ -126,7 +126,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withReplay(next, {shared: options.replay, inodes, inoOf}),
 		// `.hekafs/` is answered from memory.
-		next => withVirtual(next, new VirtualFiles({statusBuffer, failures, handles, guard, onControl})),
+		next => withVirtual(next, new VirtualFiles({statusBuffer, root, failures, handles, guard, onControl})),
 		// Let the kernel keep the pages that it has read from the current mirror.
 		next => withKeptPages(next, ctx, tables.pages, options.dropPages ?? (() => undefined)),
 		// GlusterFS can neither exchange two files nor leave a whiteout.

@@ -22,6 +22,7 @@ import {O} from '../../system/posix/files.ts';
 import {DT} from '../../system/posix/names.ts';
 import {STATX, STATX_SIZE, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {getLocalLinkTarget, LOCAL_LINK_NAME} from '../../system/util/local-link.ts';
+import {type CurrentRoot, mirrorSerial} from '../tables/current-root.ts';
 import {type FailedCalls} from '../tables/failed-calls.ts';
 import {type StatusBuffer} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
@@ -53,6 +54,7 @@ const CONTROL_NODEID = findSentinelNodeid(Buffer.from('control'));
 const LOCAL_NODEID = findSentinelNodeid(Buffer.from(LOCAL_LINK_NAME));
 const REASON_NODEIDS = new Set(['reason', 'degraded'].map(name => findSentinelNodeid(Buffer.from(name))));
 const UNCONFIRMED_REASON = Buffer.from(`${formatReason(reasonFor.healthUnconfirmed())}\n`);
+const MIRROR_REASON = reasonFor.readingMirror();
 /** Longer than any command with its newline. */
 const CONTROL_MAX_BYTES = 64;
 
@@ -170,6 +172,7 @@ const unsupportedHandlers = (backing: FilesystemOps): Partial<FilesystemOps> => 
 /** Dependencies of `VirtualFiles`. */
 export interface VirtualParts {
 	readonly statusBuffer: StatusBuffer;
+	readonly root: Pick<CurrentRoot, 'generation'>;
 	readonly failures: FailedCalls;
 	readonly handles: HandleTable;
 	readonly guard: Guard;
@@ -281,7 +284,14 @@ export class VirtualFiles {
 	#readText(nodeid: number): Buffer {
 		if (nodeid === LOCAL_NODEID) return getLocalLinkTarget();
 		const {text} = this.#parts.statusBuffer.read(sentinelIndex(nodeid));
-		return REASON_NODEIDS.has(nodeid) ? this.#completeReasons(text) : text;
+		return REASON_NODEIDS.has(nodeid) ? this.#addMirrorReason(this.#completeReasons(text)) : text;
+	}
+
+	/** Reads switch to the mirror before the main thread publishes that, and stay there while hekafsd stops. */
+	#addMirrorReason(reasons: Buffer): Buffer {
+		if (mirrorSerial(this.#parts.root.generation) === 0 || reasons.includes(`${MIRROR_REASON.code}\t`))
+			return reasons;
+		return Buffer.concat([reasons, Buffer.from(`${formatReason(MIRROR_REASON)}\n`)]);
 	}
 
 	/** Adds the reason that the main thread has yet to publish, or cannot because it is blocked. */

@@ -25,6 +25,7 @@ import {encodeFileRecord, getIno, normalizeStatx} from '../../../src/store/mirro
 import {MIRROR_OPEN_MAX_BYTES} from '../../../src/overlay/stages/mirror-reads.ts';
 import {mirrorGeneration} from '../../../src/overlay/tables/current-root.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
+import {findSentinelNodeid} from '../../../src/overlay/virtual/sentinels.ts';
 import {Errno, errnoName, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
@@ -371,6 +372,19 @@ test('without quorum, refuses the paths of a transaction until the mirror has th
 	t.deepEqual(listPending(), outdated);
 	outdated = [];
 	await until('the list is empty', () => listPending().length === 0);
+});
+
+test('reports reading-mirror from the moment at which the mirror replaces the mount', async t => {
+	const {ops, loseQuorum} = await setUp(t, {});
+	const readReason = (): string => {
+		const [nodeid, into] = [findSentinelNodeid(Buffer.from('reason'))!, Buffer.alloc(4096)];
+		// Cast: the sentinel always exists.
+		const {fh} = ops.open(CALLER, nodeid, O.RDONLY, false) as OpenReply;
+		return into.toString('utf8', 0, ops.read(CALLER, nodeid, fh, 0n, into));
+	};
+	t.is(readReason(), '');
+	loseQuorum();
+	t.regex(readReason(), /^reading-mirror\treads are served from this node's mirror\t/m);
 });
 
 const lookUpNodeid = (ops: FilesystemOps, name: string): number =>
