@@ -151,6 +151,11 @@ for (const end of ['a power cut', 'a clean stop'] as const)
 		);
 	});
 
+/** Stops the main thread of a process, by PTRACE_SEIZE and PTRACE_INTERRUPT, until this script ends. */
+const HOLD_THREAD = `import ctypes, signal, sys
+for request in 0x4206, 0x4207: assert ctypes.CDLL(None).ptrace(request, int(sys.argv[1]), None, None) == 0
+print('held'); signal.pause()`;
+
 soakTest([...LAB, 'gluster'], 'a node that has missed a commit shows one release without quorum', async t => {
 	await using cluster = await Cluster.startServing(2, 1);
 	const [server, client] = [cluster.host(1), cluster.host(2)];
@@ -158,10 +163,13 @@ soakTest([...LAB, 'gluster'], 'a node that has missed a commit shows one release
 	await waitForCompleteMirror(client);
 	await server.shell('mkdir /run/app; cd /run/app; echo new | tee a b c; echo old >same');
 	const mount = client.processes('--process-name fuse')[0]!.pid;
-	client.signal(mount, 'SIGSTOP');
+	// Only the main thread reads the journals.
+	const holder = await client.spawn(['python3', '-uc', HOLD_THREAD, String(cluster.daemon(client).pid)]);
+	await waitFor(() => holder.output() === 'held\n', {what: 'the main thread is held'});
 	await runHfsConfig(server, 'apply', '/run/app', `${ROOT}/app`, '--yes');
-	const script = `kill -CONT $1; until read text <${ROOT}/app/a && [ $text = new ]; do :; done; kill -STOP $1`;
-	await client.shell(script, [String(mount)]);
+	// The thread continues once the read has either completed or had ample time to.
+	const script = `(cat ${ROOT}/app/a; kill -STOP $1) & sleep 1; kill $2; wait`;
+	t.is(await client.shell(script, [String(mount), String(holder.pid)]), 'new\n');
 	await server.powerOff();
 	client.signal(mount, 'SIGKILL');
 	await waitForMirrorReads(client);
