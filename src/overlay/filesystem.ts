@@ -151,7 +151,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// Keep files that have just changed readable if quorum is lost before the mirror has them.
 		next => (options.leaseChannel ? withRecentFiles(next, ctx, tables.recent) : next),
 		// Do not let the mirror fall behind what clients have read from the servers.
-		next => (seen ? withSeenChanges(next, mirror, ctx, seen) : next),
+		next => (seen ? withSeenChanges(next, mirror, ctx, seen, tables.recent) : next),
 		// Nor behind what they have changed, even after a power cut.
 		next => (seen ? withMarks(next, seen) : next),
 		// End other nodes' leases before each change.

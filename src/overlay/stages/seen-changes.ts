@@ -15,6 +15,7 @@ import {type ThreadContext} from '../context.ts';
 import {type SeenClient} from '../seen-client.ts';
 import {ROOT_NODEID} from '../tables/inode-layout.ts';
 import {type InodeLocation, resolvePath} from '../tables/inode-table.ts';
+import {type RecentFiles} from '../tables/recent-files.ts';
 
 const NOTED_MAX = 256;
 
@@ -30,6 +31,7 @@ export const withSeenChanges = (
 	mirror: MirrorReader,
 	{inodes, inoOf, dirtyQueue}: Pick<ThreadContext, 'inodes' | 'inoOf' | 'dirtyQueue'>,
 	seen: SeenClient,
+	recent: RecentFiles,
 ): FilesystemOps => {
 	/** Keeps a polling client from filling the queue with the same change. */
 	const noted = new Set<string>();
@@ -80,7 +82,11 @@ export const withSeenChanges = (
 		const found = findMirrored(location);
 		const mirrored = found === undefined || isErrno(found.record) ? undefined : found.record;
 		if (found === undefined || (entry === undefined && mirrored === undefined)) return 0;
-		const mayBeCommitted = entry === undefined || isReplacement(mirrored, entry.statx);
+		// A file that a client has created or opened under this name reveals no further transaction.
+		const mayBeCommitted =
+			entry === undefined ||
+			(isReplacement(mirrored, entry.statx) &&
+				recent.getIno({directory: inoOf(parent), name}) !== getIno(entry.statx));
 		const result = mayBeCommitted ? seen.awaitCommits(parent, name) : 0;
 		if (result !== 0) return result;
 		if (entry !== undefined) compareAttributes(location, found, entry);

@@ -76,6 +76,16 @@ export class RecentFiles {
 		return Atomics.load(this.#header, CLOCK);
 	}
 
+	/** Returns `RecentFile.ino` of an entry. */
+	getIno(name: RecentName): bigint | undefined {
+		let ino: bigint | undefined;
+		this.update(name, file => {
+			ino = file?.ino;
+			return file;
+		});
+		return ino;
+	}
+
 	/** Returns a copy of an entry. */
 	get(name: RecentName): RecentFile | undefined {
 		let copy: RecentFile | undefined;

@@ -471,7 +471,8 @@ for (const [shown, result] of [
 ] as const)
 	test(`shows no old file of a missed commit after the servers have given ${result} for one`, async t => {
 		const {ops, reads, loseQuorum} = await missCommit(t);
-		t.deepEqual([open(ops, 'same')(), reads.count], ['old', 0]);
+		openToWrite(ops, 'own')('text');
+		t.deepEqual([...readAll(ops, ['same', 'own']), reads.count], ['old', 'text', 0]);
 		t.deepEqual([...readAll(ops, [shown, shown]), reads.count], [result, result, 1]);
 		loseQuorum();
 		t.deepEqual(readAll(ops, ['b', 'same']), ['EROFS', 'old']);
