@@ -65,6 +65,12 @@ export class SeenClient {
 		});
 	}
 
+	/** Shortens the kernel's caching of a reply to what remains of the lease. Call after the other methods, which wait. */
+	readonly limitCaching = <T extends {readonly attrTimeoutMs: number}>(reply: T): T =>
+		reply.attrTimeoutMs === 0
+			? reply
+			: {...reply, attrTimeoutMs: Math.min(reply.attrTimeoutMs, this.#ctx.lease.cacheMs)};
+
 	/** Returns a function that waits for the marks; undefined if they exist. */
 	#requestMarks(locations: readonly InodeLocation[]): (() => void) | undefined {
 		const {dirtyQueue, inodes, inoOf} = this.#ctx;

@@ -116,15 +116,16 @@ export const withSeenChanges = (
 			if (isErrno(entry) && entry !== Errno.ENOENT) return entry;
 			const existing = isErrno(entry) || entry.nodeid === 0 ? undefined : entry;
 			const result = compareEntry(parent, name, existing);
-			if (result !== 0 && existing !== undefined) ops.undo({nodeid: existing.nodeid});
-			return result || entry;
+			if (existing === undefined) return result || entry;
+			if (result !== 0) ops.undo({nodeid: existing.nodeid});
+			return result || seen.limitCaching(existing);
 		},
 		getattr(caller, nodeid, fh) {
 			const reply = ops.getattr(caller, nodeid, fh);
 			if (isErrno(reply) || nodeid === ROOT_NODEID) return reply;
 			const found = findMirrored({nodeid});
 			if (found !== undefined) compareAttributes({nodeid}, found, {nodeid, statx: reply.statx});
-			return reply;
+			return seen.limitCaching(reply);
 		},
 		read(caller, nodeid, fh, offset, into) {
 			const count = ops.read(caller, nodeid, fh, offset, into);

@@ -18,6 +18,7 @@ import {SeenMarks} from '../../../src/store/mirror/seen-marks.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
+import {pause} from '../../../src/overlay/guard.ts';
 import {statAt, statDescriptor} from '../../../src/overlay/inode-resolver.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {type InodeFate} from '../../../src/store/history/find-inode.ts';
@@ -448,6 +449,27 @@ test('requests a mark again once its epoch has ended', async t => {
 	dirtyQueue.endMarkEpoch();
 	change();
 	t.is(requests.length, 3);
+});
+
+test('lets the kernel cache no attributes if the lease has ended during the wait for a mark', async t => {
+	const {mirror, ops, leases, marks, dirtyQueue} = await setUp(t, {same: 'old', changed: 'old'});
+	const nodeid = lookUpNodeid(ops, 'changed');
+	mirror.write('changed', 'newer');
+	fs.mkdirSync(mirror.at('directory'));
+	let remainingMs = 60_000;
+	leases.getLease = () => ({source: 'lease', endMs: monotonicMs() + remainingMs, period: 0});
+	// Cast: the file exists.
+	t.true((ops.getattr(CALLER, lookUpNodeid(ops, 'same'), undefined) as AttrReply).attrTimeoutMs > 0);
+	remainingMs = 30;
+	marks.add = () => pause(remainingMs);
+	for (const request of [
+		() => ops.lookup(CALLER, ROOT_NODEID, cstring('directory')),
+		() => ops.getattr(CALLER, nodeid, undefined),
+		() => ops.setattr(CALLER, nodeid, {...EMPTY_SETATTR, mode: 0o600}),
+	]) {
+		dirtyQueue.endMarkEpoch();
+		t.like(request(), {attrTimeoutMs: 0});
+	}
 });
 
 /** Sets up a node whose mirror and journal reader have missed a commit that replaces `a` and `b`, and removes `c`. */
