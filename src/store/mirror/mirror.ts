@@ -376,7 +376,8 @@ export class Mirror {
 			files: metadata?.files ?? 0,
 			bytes: metadata?.bytes ?? 0,
 			quiet: metadata?.quiet ?? false,
-			complete: this.#follower.isComplete,
+			// A restart would make the marked files unreadable. Waiting for the mark of an unreadable file would be in vain.
+			complete: this.#follower.isComplete && (unreadable > 0 || this.#marks.isEmpty),
 			unreadable,
 			lookMs,
 			problem: problem ?? null,
@@ -398,15 +399,14 @@ export class Mirror {
 		// A check may hang in the mount.
 		void this.#checks.stop();
 		// After the next start, the files that are still marked are unreadable until there is a quorum.
-		if (!this.#follower.isServed && this.#marks.size > 0) {
+		if (!this.#follower.isServed && !this.#marks.isEmpty) {
 			this.#follower.catchUp();
 			const schedule = {
 				intervalMs: times.markPollMs,
 				timeoutMs: times.markWaitMs,
 				clock: this.#node().tasks.clock,
 			};
-			await pollUntil(() => this.#marks.size === 0, schedule);
-			await this.awaitDisk();
+			await pollUntil(() => this.#marks.isEmpty, schedule);
 		}
 		this.#marks.stop();
 		this.#commits.stop();

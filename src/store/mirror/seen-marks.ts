@@ -102,8 +102,9 @@ export class SeenMarks {
 		);
 	}
 
-	get size(): number {
-		return this.#marks.size;
+	/** Whether there is no mark, and the last removal is no longer being written. */
+	get isEmpty(): boolean {
+		return this.#marks.size === 0 && this.#writeLock.activeCount === 0;
 	}
 
 	/** Stops removing marks in the background. Does not wait for the disk. */
