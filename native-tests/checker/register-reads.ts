@@ -63,8 +63,8 @@ const findStaleReads = (observations: readonly Observation[]): ReadonlyMap<Obser
 
 /**
  * Groups observations by the run of hekafsd that served them, and drops those that overlap a restart. Reads without
- * quorum are monotonic only within a run: the mirror reaches the disk up to 2 s late, and the list of names that are
- * newer than the mirror is in memory.
+ * quorum are certain to be monotonic only within a run, because the faults also keep the seen marks from reaching the
+ * disk. cluster/own-writes.test.ts checks restarts with a working disk.
  */
 export const groupByRun = <T extends Pick<Observation, 'node' | 'operation'>>(
 	observations: readonly T[],
