@@ -139,7 +139,7 @@ soakTest(NEEDS, 'a hook runs for changes by a node whose clock is behind', async
 
 /** Commands that remove `a.json` and then write invalid content to a new file. */
 const DEPLOYMENTS = [
-	// git replaces the file twice (findings/git-checkout-ignores-second-close-error.sh).
+	// git removes its output and tries again (findings/git-checkout-ignores-second-close-error.sh).
 	'git --git-dir /run/new/.git checkout -f',
 	'install /run/new/a.json .',
 	'install --backup /run/new/a.json .',

@@ -9,6 +9,7 @@ import {type ExecutionContext} from 'ava';
 import {LocalDaemon} from '../support/daemon/local-daemon.ts';
 import {PluginFolder, waitForLog} from '../support/daemon/plugin-folder.ts';
 import {nativeTest, soakTest} from '../support/requirements.ts';
+import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
@@ -503,3 +504,63 @@ nativeTest(
 		);
 	},
 );
+
+/** Programs that replace `a.json` with the invalid `new/a.json`, and the input of each. */
+const REPLACING_PROGRAMS: readonly (readonly [command: string, input: string])[] = [
+	['gzip -c $N >a.json.gz; gunzip -f a.json.gz', 'a.json.gz'],
+	['gzip </dev/null >a.json.gz; gunzip -f a.json.gz', 'a.json.gz'],
+	['tar -C ${N%/*} -c a.json | tar -x', '$N'],
+	['install $N a.json', '$N'],
+	['cp -b $N a.json', '$N'],
+	['sed -i.bak s/1// a.json', 'a.json.bak'],
+	['git --git-dir ${N%/*}/.git --work-tree . checkout -f', '$N'],
+	...bySize<readonly (readonly [string, string])[]>({
+		small: [],
+		full: [
+			['xz -c $N >a.json.xz; xz -df a.json.xz', 'a.json.xz'],
+			['zstd -c $N >a.json.zst; zstd -df --rm a.json.zst', 'a.json.zst'],
+			['bzip2 -c $N >a.json.bz2; bunzip2 -f a.json.bz2', 'a.json.bz2'],
+			['zip -j a.zip $N; unzip -o a.zip', 'a.zip'],
+			['cp --remove-destination $N a.json', '$N'],
+			['mv $N a.json', '$N'],
+			['diff -u a.json $N >a.diff; patch -b -B old- a.json a.diff', 'a.diff'],
+			['rsync -b --backup-dir old --remove-source-files $N a.json', '$N'],
+		],
+	}),
+];
+
+nativeTest(NEEDS, 'a file and the input survive any program whose replacement is rejected', async t => {
+	await using daemon = new LocalDaemon();
+	await startWithValidator(daemon);
+	const prepare = `cd "$1"; N="$1"/../new/a.json`;
+	await daemon.shell(`${prepare}; chown 12:34 a.json; chmod 640 a.json; mkdir ../new; cd ../new; echo { >a.json
+		git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm a`);
+	const expectFormer = async (what: string): Promise<void> => {
+		const {stdout} = await daemon.shell(`cd "$1"; cat a.json; stat -c '%u:%g %a' a.json`);
+		t.is(stdout, `${OLD}12:34 640\n`, what);
+	};
+	for (const [command, input] of REPLACING_PROGRAMS) {
+		const {stdout} = await daemon.shell(`${prepare}; { ${command}; } >&2; test -s ${input} && echo kept`);
+		t.is(stdout, 'kept\n', command);
+		await expectFormer(command);
+	}
+	const reject = 'put(fd, "{")\ntry: os.close(fd)\nexcept OSError: pass';
+	for (const code of [
+		`A = M + "/a.json"; os.rename(A, M + "/former"); ${CREATE}; put(fd, "{"); os.close(fd)`,
+		`${REMOVE}; ${CREATE}; ${reject}\nos.chmod(A, 0o666)`,
+		`${REMOVE}; ${CREATE}; ${reject}\nos.setxattr(A, "user.a", b"")`,
+		`${REMOVE}; ${CREATE}; put(fd, "{")\ntry: os.fsync(fd)\nexcept OSError: os.unlink(A)`,
+		`${REMOVE}; ${CREATE}; os.dup(fd)\ntry: os.close(fd)\nexcept OSError: os.unlink(A)`,
+	]) {
+		t.is(await runPython(daemon, code), 'ECANCELED', code);
+		await expectFormer(code);
+	}
+	const removeTwice = `${REMOVE}; ${CREATE}; ${reject}\ntry: os.unlink(A)\nexcept OSError: os.unlink(A)`;
+	t.is(await runPython(daemon, removeTwice), 'ok', 'only one removal counts as cleanup');
+	const draft = `A = M + "/draft.json"; open(A, "w").write("1"); os.rename(A, M + "/a.json"); ${CREATE}; ${reject}`;
+	await runPython(daemon, draft);
+	await waitFor(async () => (await daemon.shell('test -e "$1"/draft.json')).exitCode !== 0, {
+		what: 'a draft that was moved into place does not return',
+	});
+	t.like(await daemon.shell(`${prepare}; install $N a.json; rm a.json`), {exitCode: 0}, 'by another process');
+});

@@ -42,6 +42,7 @@ import {JournalRecorder} from './recorder.ts';
 import {type ControlFileCommand, isVirtualInode} from './virtual/sentinels.ts';
 import {type OverlayTables} from './shared-state.ts';
 import {ContentReader} from './validation/read-content.ts';
+import {Restorer} from './validation/restorer.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
 import {type RecordingParts, withRecording} from './stages/record-changes.ts';
 import {withReplay} from './stages/inotify-replay.ts';
@@ -235,11 +236,12 @@ const withOptionalValidation = (
 	{guard, resolver, reopener}: ThreadContext,
 ): FilesystemOps => {
 	if (onValidation === undefined) return ops;
-	const {staging, patterns, handles, inodes} = tables;
+	const {staging, patterns, handles, inodes, restored} = tables;
 	const validator = new ValidatorClient(onValidation, invalidateAttributes);
 	const reader = new ContentReader({guard, resolver, reopener});
-	const stagedWrites = new StagedWrites({ops, staging, patterns, reader, validator, inodes, handles, guard});
-	return withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles});
+	const restorer = new Restorer({ops, inodes, restored, guard});
+	const parts = {staging, reader, validator, restorer, guard, handles};
+	return withValidation(ops, {...parts, stagedWrites: new StagedWrites({...parts, ops, patterns, inodes})});
 };
 
 const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<FilesystemOps, 'isLocal'> => {

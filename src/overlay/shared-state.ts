@@ -26,6 +26,7 @@ import {ValidatorPatterns, createPatternBuffer} from './tables/validator-pattern
 import {createRingBuffer, JournalRing} from './tables/journal-ring.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createReplacedNameBuffer, ReplacedNames} from './tables/replaced-names.ts';
+import {createRestoredFileBuffer, RestoredFiles} from './tables/restored-files.ts';
 import {createSlabBuffer} from './tables/slab.ts';
 import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
@@ -65,6 +66,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number) =
 	dirtyQueue: createDirtyQueueBuffer(),
 	quota: createQuotaBuffer(),
 	replaced: createReplacedNameBuffer(),
+	restored: createRestoredFileBuffer(),
 	lease: createLeaseBuffer(),
 	announcements: createAnnouncementBuffer(),
 	scopes: createInodeScopeBuffer(INODES_MAX),
@@ -107,6 +109,7 @@ export const openTables = (state: OverlayBuffers) => {
 		dirtyQueue: new DirtyQueue(state.dirtyQueue),
 		quota: new TreeQuota(state.quota),
 		replaced: new ReplacedNames(state.replaced),
+		restored: new RestoredFiles(state.restored),
 		leases: new LeaseTable(state.lease),
 		announcements: new AnnouncementTable(state.announcements),
 		scopes: new InodeScopes(state.scopes, inodes),

@@ -64,16 +64,20 @@ const readWhole = (fd: number, fresh: boolean): Buffer | Errno => {
 const reopenAndRead = (fd: number, fresh = false): Buffer | Errno =>
 	closeAfter(reopen(fd, O.RDONLY), readFd => readWhole(readFd, fresh));
 
-/** All that is needed to create a regular file or a symbolic link again. */
-export interface FileCopy {
-	/** For a link, its target. */
-	readonly content: Buffer;
+/** The attributes that a restored file gets back. */
+export interface FileAttributes {
 	/** Type and permission bits. */
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
 	readonly mtime: {readonly sec: bigint; readonly nsec: number};
 	readonly xattrs: readonly Xattr[];
+}
+
+/** All that is needed to create a regular file or a symbolic link again. */
+export interface FileCopy extends FileAttributes {
+	/** For a link, its target. */
+	readonly content: Buffer;
 }
 
 const copyDescriptor = (fd: number): FileCopy | Errno => {

@@ -1,7 +1,7 @@
 /** Holds removed files in the main thread's memory while their replacement can still be rejected (ADR-0035). */
 import {LRUCache} from 'lru-cache';
 import {type RemovalQuery, type RequesterIds} from './validator-client.ts';
-import {readFileOrEmpty} from '../../system/posix/process-status.ts';
+import {identifyCaller} from './restorer.ts';
 
 /** A file that a process creates later than this after a removal is a new file, not a replacement. */
 const REPLACE_WITHIN_MS = 10_000;
@@ -13,10 +13,6 @@ interface RemovedFile {
 	readonly processId: number;
 	readonly file: Uint8Array;
 }
-
-/** FUSE identifies threads, and a runtime with a thread pool can make each call on another thread. */
-const readProcessId = (threadId: number): number =>
-	Number(/^Tgid:\s*(\d+)$/m.exec(readFileOrEmpty(`/proc/${threadId}/status`))?.[1] ?? threadId);
 
 const BOUNDS = {maxSize: HELD_MAX_BYTES, sizeCalculation: ({file}: RemovedFile) => file.length + 1024};
 
@@ -31,10 +27,10 @@ export class RemovedFiles {
 
 	/**
 	 * Records a removal. Call it while the requester waits for its reply.
-	 * @param file A serialized `FileCopy`.
+	 * @param file A serialized `RemovedCopy`.
 	 */
-	add(key: string, {uid, pid}: RequesterIds, file: Uint8Array): void {
-		this.#byKey.set(key, {key, uid, processId: readProcessId(pid), file});
+	add(key: string, requester: RequesterIds, file: Uint8Array): void {
+		this.#byKey.set(key, {key, uid: requester.uid, processId: identifyCaller(requester), file});
 	}
 
 	/** Records the creation of a file. If the file is a replacement, its predecessor is held without a time limit. */
@@ -48,7 +44,7 @@ export class RemovedFiles {
 		this.#byReplacement.delete(nodeid);
 	}
 
-	/** Returns a serialized `FileCopy` and drops it; undefined if none matches. */
+	/** Returns a serialized `RemovedCopy` and drops it; undefined if none matches. */
 	take(query: RemovalQuery): Uint8Array | undefined {
 		const removal = this.#find(query);
 		// Another process may have closed an inherited descriptor, while the writer continues.
@@ -63,7 +59,7 @@ export class RemovedFiles {
 		if (removal?.key !== key) return undefined;
 		const isRemover =
 			requester === undefined ||
-			(requester.uid === removal.uid && readProcessId(requester.pid) === removal.processId);
+			(requester.uid === removal.uid && identifyCaller(requester) === removal.processId);
 		return isRemover ? removal : undefined;
 	}
 }

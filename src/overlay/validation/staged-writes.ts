@@ -11,7 +11,8 @@ import {type HandleTable} from '../tables/handle-table.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type InodeTable, resolvePath, type InodeLocation} from '../tables/inode-table.ts';
 import {type ContentReader} from './read-content.ts';
-import {EMPTY_SETATTR, Replacements} from './replacements.ts';
+import {Replacements} from './replacements.ts';
+import {EMPTY_SETATTR, type Restorer} from './restorer.ts';
 import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
@@ -22,9 +23,10 @@ export interface StagedWritesParts {
 	readonly patterns: ValidatorPatterns;
 	readonly reader: ContentReader;
 	readonly validator: ValidatorClient;
+	readonly restorer: Restorer;
 	readonly inodes: InodeTable;
 	readonly handles: Pick<HandleTable, 'findWriters'>;
-	readonly guard: Pick<Guard, 'isCompleting' | 'hasLostLock'>;
+	readonly guard: Pick<Guard, 'hasLostLock'>;
 }
 
 /** Manages staged content from the first write through validation to commit or discard. */
@@ -145,18 +147,51 @@ export class StagedWrites {
 	 * closed a duplicate descriptor.
 	 */
 	rollBack(caller: Caller, nodeid: number, fh: number): void {
-		const {staging, validator, inodes} = this.#parts;
 		this.#withDirectoryLock(nodeid, () => {
-			const staged = staging.get(fh);
-			if (staged?.created !== true || staged.isTruncateOnly || this.#findOthers(nodeid, fh).length > 0)
-				return;
-			const previous = this.replacements.take(inodes.getDentry(nodeid), caller, nodeid);
-			if (previous === undefined) return;
-			const removed = this.#removeEmpty(caller, nodeid);
-			if (removed === undefined) return;
-			validator.dropped(fh, undefined);
-			this.replacements.restore(removed, previous);
+			const staged = this.#parts.staging.get(fh);
+			if (staged?.created === true && !staged.isTruncateOnly && this.#findOthers(nodeid, fh).length === 0)
+				this.#restorePrevious(caller, nodeid, fh);
 		});
+	}
+
+	/**
+	 * Call before a name is removed. A caller that removes its rejected replacement makes the rejection final.
+	 * @returns Whether the name has the restored file instead of the caller's replacement; true only once.
+	 */
+	isCleanup(caller: Caller, {parent, name}: Dentry): boolean {
+		const {ops, staging, handles, restorer} = this.#parts;
+		const isPending = staging.any && this.getValidatedPath({nodeid: parent, name}) !== undefined;
+		if (!isPending && !restorer.any) return false;
+		const withNodeid = (use: (nodeid: number) => boolean): boolean => {
+			const entry = ops.lookup(caller, parent, name);
+			if (isErrno(entry) || entry.nodeid === 0) return false;
+			const result = use(entry.nodeid);
+			ops.forget(entry.nodeid, 1);
+			return result;
+		};
+		const isRejected = (fh: number): boolean => {
+			const staged = staging.get(fh);
+			return staged?.created === true && staged.refused;
+		};
+		// The lock orders this with the RELEASE of the replacement, which the kernel sends after close(2) has returned.
+		return staging.withDirectoryLock(parent, () => {
+			if (isPending)
+				withNodeid(nodeid =>
+					handles.findWriters(nodeid).some(fh => isRejected(fh) && this.#restorePrevious(caller, nodeid, fh)),
+				);
+			return restorer.any && withNodeid(nodeid => restorer.unprotect(caller, nodeid));
+		});
+	}
+
+	/** Replaces a new, empty file by the one that the caller has removed. Returns false if either is missing. */
+	#restorePrevious(caller: Caller, nodeid: number, fh: number): boolean {
+		const {validator, inodes} = this.#parts;
+		const previous = this.replacements.take(inodes.getDentry(nodeid), caller, nodeid);
+		const removed = previous && this.#removeEmpty(caller, nodeid);
+		if (previous === undefined || removed === undefined) return false;
+		validator.dropped(fh, undefined);
+		this.replacements.restore(removed, previous);
+		return true;
 	}
 
 	/**
@@ -219,19 +254,14 @@ export class StagedWrites {
 	}
 
 	#apply(...location: readonly [staged: StagedFile, caller: Caller, nodeid: number, fh: number]): 0 | Errno {
-		const {guard} = this.#parts;
+		const {guard, restorer} = this.#parts;
 		const [staged, caller] = location;
 		if (guard.hasLostLock(staged.writer.pid, caller.pid)) {
 			// Otherwise RELEASE, which has no caller, would commit the content.
 			staged.refuse();
 			return Errno.EBADFD;
 		}
-		guard.isCompleting = true;
-		try {
-			return this.#writeAll(...location);
-		} finally {
-			guard.isCompleting = false;
-		}
+		return restorer.complete(() => this.#writeAll(...location));
 	}
 
 	/**

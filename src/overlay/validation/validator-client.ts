@@ -10,6 +10,10 @@ import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 import {callMainThread, sendResult} from '../main-thread-call.ts';
 import {type ValidationRequest} from '../../deploy/validators/validation-service.ts';
 import {type FileCopy} from './read-content.ts';
+import {type RemovedAttributes} from './restorer.ts';
+
+/** A file that a process has removed. */
+export type RemovedCopy = FileCopy & RemovedAttributes;
 
 /** The user and the thread that made a request. */
 export type RequesterIds = Pick<Caller, 'uid' | 'pid'>;
@@ -70,7 +74,7 @@ const REPLY_TIMEOUT_MS = 9000;
  */
 const INVALIDATE_TIMEOUT_MS = 1000;
 
-/** Size limit of a serialized `FileCopy`, with room for extended attributes. */
+/** Size limit of a serialized `RemovedCopy`, with room for extended attributes. */
 const COPY_MAX_BYTES = CONTENT_MAX_BYTES + (1 << 20);
 
 /** The worker's side of the protocol. */
@@ -124,7 +128,7 @@ export class ValidatorClient {
 	}
 
 	/** Calls `RemovedFiles.add`. Blocks, so that another worker's report of the replacement cannot arrive first. */
-	removed(key: string, requester: RequesterIds, copy: FileCopy): void {
+	removed(key: string, requester: RequesterIds, copy: RemovedCopy): void {
 		const file = serialize(copy);
 		if (file.length <= COPY_MAX_BYTES)
 			callMainThread(
@@ -139,7 +143,7 @@ export class ValidatorClient {
 	}
 
 	/** Calls `RemovedFiles.take`, and blocks for the result. */
-	takeRemoved(query: RemovalQuery): FileCopy | undefined {
+	takeRemoved(query: RemovalQuery): RemovedCopy | undefined {
 		// Untouched memory costs nothing.
 		const into = new Uint8Array(new SharedArrayBuffer(COPY_MAX_BYTES));
 		const result = callMainThread(
@@ -147,7 +151,7 @@ export class ValidatorClient {
 			REPLY_TIMEOUT_MS,
 		);
 		// The cast is safe: `removed` has serialized the value.
-		return result === 0 ? (deserialize(into) as FileCopy) : undefined;
+		return result === 0 ? (deserialize(into) as RemovedCopy) : undefined;
 	}
 
 	/** Calls `Validation.restored` without waiting. */

@@ -2,6 +2,7 @@
  * The validation stage. Writes to validated files are staged, and reach the backing filesystem and other nodes only
  * once accepted: on close(2), fsync(2) or unlock (ADR-0035).
  */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
@@ -16,6 +17,7 @@ import {type HandleTable} from '../tables/handle-table.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type ContentReader} from './read-content.ts';
+import {type Restorer} from './restorer.ts';
 import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
@@ -137,8 +139,11 @@ const replacementHandlers = (
 		unlink: (caller, parent, name) => remove(caller, parent, name, () => ops.unlink(caller, parent, name)),
 		rename(caller, parent, name, newParent, newName, flags) {
 			const run = (): 0 | Errno => ops.rename(caller, parent, name, newParent, newName, flags);
-			// With --backup, programs add a suffix to the old file's name instead of removing the file.
-			const isBackup = parent === newParent && newName.indexOf(name) === 0;
+			// With --backup, programs rename the old file instead of removing it. A draft that gets its final name is no backup.
+			const isBackup =
+				(flags & RENAME.EXCHANGE) === 0 &&
+				(newName.includes(name) ||
+					stagedWrites.getValidatedPath({nodeid: newParent, name: newName}) === undefined);
 			return restoreIfRejected(
 				caller,
 				newParent,
@@ -159,6 +164,7 @@ export interface ValidationParts {
 	readonly stagedWrites: StagedWrites;
 	readonly reader: ContentReader;
 	readonly validator: ValidatorClient;
+	readonly restorer: Restorer;
 	readonly guard: Guard;
 	readonly handles: Pick<HandleTable, 'findWriters'>;
 }
@@ -385,14 +391,44 @@ const attributeHandlers = (ops: FilesystemOps, parts: ValidationParts): Partial<
 const GROWTH_MAX_BYTES = 4 << 20;
 
 /**
+ * After a failed replacement, a program removes its output or sets its attributes by name. These calls would hit the
+ * restored file, so they fail too, until the program has attempted one removal or opens the file for writing.
+ */
+const withProtectedFiles = (ops: FilesystemOps, parts: ValidationParts): FilesystemOps => {
+	const {stagedWrites, restorer, guard} = parts;
+	const protect =
+		<A extends readonly unknown[], T>(operation: (caller: Caller, nodeid: number, ...rest: A) => T) =>
+		(caller: Caller, nodeid: number, ...rest: A): T | Errno =>
+			restorer.isProtected(caller, nodeid) ? Errno.ECANCELED : operation(caller, nodeid, ...rest);
+	return {
+		...ops,
+		unlink: (caller, parent, name) =>
+			!guard.memoryOnly && stagedWrites.isCleanup(caller, {parent, name})
+				? Errno.ECANCELED
+				: ops.unlink(caller, parent, name),
+		open(caller, nodeid, flags, kill) {
+			if (opensForWriting(flags)) restorer.unprotect(caller, nodeid);
+			return ops.open(caller, nodeid, flags, kill);
+		},
+		setattr: protect(ops.setattr),
+		setxattr: protect(ops.setxattr),
+		removexattr: protect(ops.removexattr),
+	};
+};
+
+/**
  * Stage that puts validators in front of the backing filesystem. With no validators, the overhead is one atomic load
  * per request.
  */
-export const withValidation = (ops: FilesystemOps, parts: ValidationParts): FilesystemOps => ({
-	...ops,
-	...openHandlers(ops, parts),
-	...dataHandlers(ops, parts),
-	...closeHandlers(ops, parts),
-	...attributeHandlers(ops, parts),
-	...replacementHandlers({...ops, ...nameHandlers(ops, parts)}, parts),
-});
+export const withValidation = (ops: FilesystemOps, parts: ValidationParts): FilesystemOps =>
+	withProtectedFiles(
+		{
+			...ops,
+			...openHandlers(ops, parts),
+			...dataHandlers(ops, parts),
+			...closeHandlers(ops, parts),
+			...attributeHandlers(ops, parts),
+			...replacementHandlers({...ops, ...nameHandlers(ops, parts)}, parts),
+		},
+		parts,
+	);

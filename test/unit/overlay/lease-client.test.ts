@@ -10,7 +10,7 @@ import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {statAt, statDescriptor} from '../../../src/overlay/inode-resolver.ts';
 import {openTables, createSharedState} from '../../../src/overlay/shared-state.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
+import {EMPTY_SETATTR} from '../../../src/overlay/validation/restorer.ts';
 import {type AnnouncementRow} from '../../../src/store/lease/announcement-table.ts';
 import {
 	ROOT_SCOPE,

@@ -10,7 +10,7 @@ import {
 	type OpenReply,
 } from '../../../src/fuse/filesystem.ts';
 import {FOPEN} from '../../../src/fuse/wire/abi.ts';
-import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
+import {EMPTY_SETATTR} from '../../../src/overlay/validation/restorer.ts';
 import {computeTreeVersion, decodeWritersState} from '../../../src/store/lease/protocol.ts';
 import {type JournalRecord} from '../../../src/store/journal/format.ts';
 import {PendingCommits, readPendingCommits} from '../../../src/store/mirror/pending-commits.ts';

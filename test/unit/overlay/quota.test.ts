@@ -14,7 +14,7 @@ import {createSharedState, openTables} from '../../../src/overlay/shared-state.t
 import {Saves} from '../../../src/overlay/stages/saves.ts';
 import {withQuota} from '../../../src/overlay/stages/enforce-quota.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
-import {EMPTY_SETATTR} from '../../../src/overlay/validation/replacements.ts';
+import {EMPTY_SETATTR} from '../../../src/overlay/validation/restorer.ts';
 import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';

@@ -4,6 +4,8 @@ import {type ValidationRequest} from '../../../src/deploy/validators/validation-
 import {type Caller, type FilesystemOps, type SetAttr} from '../../../src/fuse/filesystem.ts';
 import {ValidatorClient, type ValidationMessage} from '../../../src/overlay/validation/validator-client.ts';
 import {ValidatorPatterns, createPatternBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
+import {createRestoredFileBuffer, RestoredFiles} from '../../../src/overlay/tables/restored-files.ts';
+import {Restorer} from '../../../src/overlay/validation/restorer.ts';
 import {StagedWrites} from '../../../src/overlay/validation/staged-writes.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleBuffer} from '../../../src/overlay/tables/handle-layout.ts';
@@ -94,7 +96,14 @@ class SingleFileBacking {
 			isResent: () => this.isResent,
 			admit: (run: () => unknown) => run(),
 		} as unknown as Guard;
+		const restorer = new Restorer({
+			ops,
+			inodes,
+			guard,
+			restored: new RestoredFiles(createRestoredFileBuffer()),
+		});
 		const stagedWrites = new StagedWrites({
+			restorer,
 			ops,
 			staging,
 			patterns,
@@ -104,7 +113,15 @@ class SingleFileBacking {
 			handles: table,
 			guard,
 		});
-		this.ops = withValidation(ops, {staging, stagedWrites, reader, validator, guard, handles: table});
+		this.ops = withValidation(ops, {
+			staging,
+			stagedWrites,
+			reader,
+			validator,
+			restorer,
+			guard,
+			handles: table,
+		});
 	}
 
 	get text(): string | undefined {
