@@ -86,6 +86,30 @@ soakTest(NEEDS, 'stops a bulk writer before it fills the disks, so that its file
 	for (const host of servers) await freeDiskSpace(host);
 });
 
+soakTest(NEEDS, 'undoes a save that full disks cut short', async t => {
+	const cluster = await getCluster(t);
+	const [servers, h4] = [cluster.lab.hosts.slice(0, 3), cluster.host(4)];
+	await h4.run(['mkdir', '-m', '777', `${ROOT}/spool`]);
+	for (const host of servers) await leaveFreeSpace(host, 80);
+	await waitFor(
+		async () =>
+			/No space left/.test((await h4.exec(['sh', '-c', `${AS_USER} mktemp -p ${ROOT}/spool`])).stderr),
+		{
+			what: 'a user is refused',
+		},
+	);
+	await h4.shell(`seq 99999 >${ROOT}/saved`);
+	const former = await h4.shell(`cksum ${ROOT}/saved`);
+	const {stderr} = await h4.exec(['dd', 'if=/dev/zero', `of=${ROOT}/saved`, 'bs=1M', 'count=200'], {
+		timeoutMs: 90_000,
+	});
+	t.regex(stderr, /No space left on device/);
+	t.is(await h4.shell(`cksum ${ROOT}/saved`), former);
+	await h4.run(['rm', '-r', `${ROOT}/saved`, `${ROOT}/spool`]);
+	for (const host of servers) await freeDiskSpace(host);
+	await waitForSentinel(h4, 'writable', true);
+});
+
 soakTest(NEEDS, 'does not mirror a large file that would almost fill the disk', async t => {
 	const cluster = await getCluster(t);
 	const [h1, h4] = [cluster.host(1), cluster.host(4)];

@@ -59,8 +59,11 @@ nativeTest([...LAB, 'gluster'], 'growth beyond the quota fails, and the tree can
 });
 
 nativeTest([...LAB, 'gluster'], 'at a full quota, programs replace files and restore works', async t => {
-	const h1 = (await threeServers(t)).host(1);
+	const cluster = await threeServers(t);
+	const h1 = cluster.host(1);
 	await prepareReplacements(h1, DIRECTORY);
+	await h1.shell(`cd ${DIRECTORY} && echo former >large && truncate -s 17M large && chmod 640 large`);
+	await h1.shell(`truncate -s 40M /run/large && gzip -1 </run/large >${DIRECTORY}/large.gz`);
 	const getUsed = async (): Promise<number> => (await fetchStatus(h1)).quota!.usedBytes!;
 	await h1.shell(
 		`mkdir -m 777 ${DIRECTORY}/spool && cd ${DIRECTORY}/spool && ${AS_USER} truncate -s ${235 * MIB - (await getUsed())} a`,
@@ -85,7 +88,16 @@ nativeTest([...LAB, 'gluster'], 'at a full quota, programs replace files and res
 	);
 	t.regex((await h1.exec(['touch', `${DIRECTORY}/new`])).stderr, /Disk quota exceeded/);
 	await expectReplacements(t, h1, DIRECTORY);
-	await h1.shell(`rm -r ${DIRECTORY}`);
+
+	// The history lacks the content of `large`.
+	const describe = `cd ${DIRECTORY} && stat -c '%a %y' large && cksum large`;
+	const former = await h1.shell(describe);
+	for (const line of ['cp /run/large .', 'install /run/large .', 'gunzip -f large.gz']) {
+		const {stderr: error} = await h1.exec(['sh', '-c', `cd ${DIRECTORY} && ${line}`]);
+		t.regex(error, /Disk quota exceeded/, line);
+		for (const host of [h1, cluster.host(2)]) t.is(await host.shell(describe), former, line);
+	}
+	await h1.shell(`rm -r ${DIRECTORY} /run/large`);
 });
 
 nativeTest([...LAB, 'gluster'], 'apply refuses a huge source within a cap on memory and time', async t => {

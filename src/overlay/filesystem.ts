@@ -20,6 +20,7 @@ import {withRefreshedReplicas} from './stages/refresh-replicas.ts';
 import {withQuota} from './stages/enforce-quota.ts';
 import {withSpaceReserve} from './stages/space-reserve.ts';
 import {Saves} from './stages/saves.ts';
+import {withUndoneSaves} from './stages/undo-saves.ts';
 import {withSeenChanges} from './stages/seen-changes.ts';
 import {withMarks} from './stages/mark-changes.ts';
 import {type SeenChannel, SeenClient} from './seen-client.ts';
@@ -109,6 +110,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const recorder = new JournalRecorder(tables.ring, inodes, tables.writes);
 	const saves = new Saves(tables);
 	const seen = options.seenChannel && new SeenClient(ctx, tables.leases.barriers, options.seenChannel);
+	const isExempt = (): boolean => guard.isResent() || guard.isCompleting;
 	// The FUSE layer calls this before the first stage.
 	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
 		lease.begin();
@@ -136,11 +138,12 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withExclusiveWalIndex(next, ctx),
 		// The kernel asks for `security.capability` before writes, which must not cost a lease check.
 		next => withXattrNames(next),
+		// Bring back the former content of a file whose save one of the next two stages has cut short.
+		next => withUndoneSaves(next, {...options, ctx, fileLimitBytes: options.history?.fileLimitBytes ?? 0}),
 		// Refuse growth beyond the quota. Content that the validation commits or restores has been admitted already.
 		next => withQuota(next, ctx, tables, saves),
 		// Refuse new data while the servers' disks are full. Only behind the quota does statfs(2) show the disks.
-		next =>
-			withSpaceReserve(next, {gate, saves, isCluster: () => root.isFuse, isResent: guard.isResent, pause}),
+		next => withSpaceReserve(next, {gate, saves, isCluster: () => root.isFuse, isExempt, pause}),
 		// Hold back new content until the validators accept it.
 		next => withOptionalValidation(next, options, ctx),
 		// Delay changes while a backup takes its snapshot.

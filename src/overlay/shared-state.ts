@@ -17,6 +17,7 @@ import {createLookupBuffer} from './stages/follow-directories.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
 import {createRefreshBuffer} from './stages/refresh-replicas.ts';
 import {createWalkBuffer} from './stages/stale-inodes.ts';
+import {createLargeFileBuffer} from './stages/undo-saves.ts';
 import {createHandleBuffer} from './tables/handle-layout.ts';
 import {HandleTable} from './tables/handle-table.ts';
 import {HeldLocks} from './tables/held-locks.ts';
@@ -67,6 +68,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number) =
 	quota: createQuotaBuffer(),
 	replaced: createReplacedNameBuffer(),
 	restored: createRestoredFileBuffer(),
+	largeFiles: createLargeFileBuffer(),
 	lease: createLeaseBuffer(),
 	announcements: createAnnouncementBuffer(),
 	scopes: createInodeScopeBuffer(INODES_MAX),
@@ -110,6 +112,8 @@ export const openTables = (state: OverlayBuffers) => {
 		quota: new TreeQuota(state.quota),
 		replaced: new ReplacedNames(state.replaced),
 		restored: new RestoredFiles(state.restored),
+		/** See `createLargeFileBuffer`. */
+		largeFiles: new Uint8Array(state.largeFiles),
 		leases: new LeaseTable(state.lease),
 		announcements: new AnnouncementTable(state.announcements),
 		scopes: new InodeScopes(state.scopes, inodes),

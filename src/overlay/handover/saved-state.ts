@@ -84,7 +84,7 @@ export const saveHandles = (buffers: HandleBuffers): readonly HandleRecord[] => 
 		const block = shared[at + BLOCK]!;
 		const bytes = Buffer.from(block === 0 ? [] : texts.view(block, shared[at + LENGTH]!));
 		const {via, ranges} = decodeLocks(handle.kind === 'lock' ? bytes : Buffer.alloc(0));
-		const hasText = handle.kind === 'file' ? block !== 0 : handle.kind === 'text' || handle.kind === 'copy';
+		const hasText = handle.kind === 'file' ? block !== 0 : ['text', 'copy', 'former'].includes(handle.kind);
 		records.push({
 			...handle,
 			owner: String(readOwner(shared, at)),

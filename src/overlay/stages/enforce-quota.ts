@@ -49,7 +49,7 @@ export const withQuota = (
 	const {guard, handles, reopener, statx} = ctx;
 	/** At a refusing gate, EROFS takes precedence. */
 	const isEnforced = (): boolean => quota.limitBytes !== undefined && !guard.refusing && !guard.memoryOnly;
-	const mayRefuse = (): boolean => isEnforced() && !guard.isResent();
+	const mayRefuse = (): boolean => isEnforced() && !guard.isResent() && !guard.isCompleting;
 	const isFull = ({uid}: Caller): boolean => mayRefuse() && !quota.hasRoomFor(1, uid);
 
 	/** @param isCached Whether to use the handle's last known attributes, which need no request to the servers. */
@@ -90,7 +90,9 @@ export const withQuota = (
 		const [before, after] = [usage.size, resize(usage.size)];
 		const difference = after * (usage.links + (file.link === undefined ? 0 : 1)) - before * usage.links;
 		const growth = Math.max(0, difference);
-		const fits = after <= quota.limitBytes! && (guard.isResent() || quota.hasRoomFor(growth, caller.uid));
+		const fits =
+			guard.isCompleting ||
+			(after <= quota.limitBytes! && (guard.isResent() || quota.hasRoomFor(growth, caller.uid)));
 		// Another node may have extended the file since its size was cached.
 		if (growth > 0 && !fits && !mayComplete(caller, file, after, growth))
 			return isCached ? change(caller, file, resize, run, false) : Errno.EDQUOT;

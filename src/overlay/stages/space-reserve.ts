@@ -26,8 +26,8 @@ export interface SpaceReserveParts {
 	readonly saves: Pick<Saves, 'getFormerSize' | 'findRemoved' | 'findRecreated'>;
 	/** Whether the backing filesystem is a GlusterFS mount. A local directory has no reserve. */
 	readonly isCluster: () => boolean;
-	/** As in `GuardOptions`. Such a request may have taken effect, so it is not refused. */
-	readonly isResent: () => boolean;
+	/** Whether the request may have taken effect before a crash, or restores a former content. It is then not refused. */
+	readonly isExempt: () => boolean;
 	/** Blocks the calling thread. */
 	readonly pause: (ms: number) => void;
 }
@@ -42,10 +42,10 @@ export interface SpaceReserveParts {
  */
 export const withSpaceReserve = (
 	ops: FilesystemOps,
-	{gate, saves, isCluster, isResent, pause}: SpaceReserveParts,
+	{gate, saves, isCluster, isExempt, pause}: SpaceReserveParts,
 ): FilesystemOps => {
 	const isRefused = ({uid}: Caller): boolean =>
-		(uid === 0 ? gate.hasNoSpace : gate.hasNoSpaceForUsers) && !isResent();
+		(uid === 0 ? gate.hasNoSpace : gate.hasNoSpaceForUsers) && !isExempt();
 	const isNameRefused = (caller: Caller, parent: number, name: Buffer): boolean =>
 		isRefused(caller) && saves.findRemoved(caller, parent, name) === undefined;
 	const isFileRefused = (caller: Caller, nodeid: number): boolean =>
@@ -66,7 +66,7 @@ export const withSpaceReserve = (
 	const isNearReserve = (caller: Caller, bytes: number): boolean =>
 		bytes >= BULK_BYTES &&
 		isCluster() &&
-		!isResent() &&
+		!isExempt() &&
 		hasLessThan(caller, 'bavail', bytes + (caller.uid === 0 ? RESERVE_BYTES : USERS_RESERVE_BYTES));
 
 	/** Whether a write that ends at this offset is refused. A replacement may use the reserve, except for its last part. */

@@ -164,8 +164,8 @@ class StaleInodes {
 			const fd = resolver.openFile(nodeid, generation, O.RDONLY);
 			if (isErrno(fd)) return fd;
 			// The bricks retain an open file, and the root thread closes a retired descriptor after some seconds.
-			if (handles.openRetired({nodeid, fd, generation, flags: O.RDONLY})) root.wake();
-			else close(fd);
+			if (handles.openRetired({nodeid, fd, generation, flags: O.RDONLY}) === 0) close(fd);
+			else root.wake();
 			return 0;
 		});
 	}

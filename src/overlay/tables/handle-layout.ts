@@ -11,6 +11,8 @@ export const HANDLE_KINDS = {
 	retired: 5,
 	/** The last state of a removed file: its content in a memfd, and its record as the payload. */
 	copy: 6,
+	/** The content that a save has discarded in a memfd, and a `HeldSave` as the payload. */
+	former: 7,
 } as const;
 export type HandleKind = keyof typeof HANDLE_KINDS;
 /** In the order of their numbers, which start at 1. */

@@ -155,9 +155,9 @@ export class HandleTable {
 		return this.#lock.run(() => this.#openWith(handle, bytes));
 	}
 
-	/** Like `open`, for a descriptor that `takeRetired` will return. Returns false if the table is full. */
-	openRetired(handle: Omit<NewHandle, 'kind'>): boolean {
-		return this.#lock.run(() => this.#open({...handle, kind: 'retired'}, 0, steadyMs()) !== 0);
+	/** Like `open`, for a descriptor that `takeRetired` will return. */
+	openRetired(handle: Omit<NewHandle, 'kind'>): number {
+		return this.#lock.run(() => this.#open({...handle, kind: 'retired'}, 0, steadyMs()));
 	}
 
 	/**
@@ -311,6 +311,16 @@ export class HandleTable {
 	pinAll(nodeid: number, kind: HandleKind): Handle[] {
 		return this.#lock.run(() =>
 			findOpenHandles(this.#shared, this.#buckets, nodeid, kind).map(at => this.#pin(at)!),
+		);
+	}
+
+	/** Pins all open handles of one kind. Scans the whole table. */
+	pinKind(kind: HandleKind): Handle[] {
+		const shared = this.#shared;
+		return this.#lock.run(() =>
+			this.#slots()
+				.filter(at => shared[at + STATE] === STATE_OPEN && shared[at + KIND] === HANDLE_KINDS[kind])
+				.map(at => this.#pin(at)!),
 		);
 	}
 

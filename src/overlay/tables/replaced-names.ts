@@ -14,7 +14,10 @@ const FORMER_SIZE = 1;
 /** By `monotonicMs`. */
 const VALID_UNTIL = 2;
 const IS_RECREATED = 3;
-const FIELDS = 4;
+/** The process that has removed the file, and the handle that keeps the file open; both 0 without such a handle. */
+const PROCESS_ID = 4;
+const HELD_FH = 5;
+const FIELDS = 6;
 /** The number of removals so far precedes the records. */
 const HEADER_BYTES = BigInt64Array.BYTES_PER_ELEMENT;
 
@@ -38,7 +41,21 @@ export class ReplacedNames {
 	/** @param formerSize Of the removed file, in bytes. */
 	recordRemoval(uid: number, path: Buffer, formerSize: number): void {
 		const at = (Number(Atomics.add(this.#count, 0, 1n)) % CAPACITY) * FIELDS;
-		this.#records.set([crc32(path, uid), formerSize, monotonicMs() + REPLACE_WITHIN_MS, 0], at);
+		this.#records.set([crc32(path, uid), formerSize, monotonicMs() + REPLACE_WITHIN_MS, 0, 0, 0], at);
+	}
+
+	/** Records the handle that keeps a removed file open. Call it after `recordRemoval`. */
+	recordHeld(uid: number, path: Buffer, processId: number, fh: number): void {
+		const at = this.#locate(uid, path);
+		if (at !== undefined) this.#records.set([processId, fh], at + PROCESS_ID);
+	}
+
+	/** Returns the handle of `recordHeld` if this process has removed the file, otherwise 0. It may have been closed. */
+	getHeld(uid: number, path: Buffer, processId: number): number {
+		const at = this.#locate(uid, path);
+		return at !== undefined && this.#records[at + PROCESS_ID] === processId
+			? this.#records[at + HELD_FH]!
+			: 0;
 	}
 
 	/** Records that a name exists again, so that one removal admits one creation. */

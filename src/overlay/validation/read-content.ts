@@ -80,12 +80,18 @@ export interface FileCopy extends FileAttributes {
 	readonly content: Buffer;
 }
 
+/** Takes the attributes from a `struct statx`. */
+export const decodeAttributes = (statx: Buffer): Omit<FileAttributes, 'xattrs'> => {
+	const {mode, uid, gid, mtimeSec, mtimeNsec} = decodeStatx(statx);
+	return {mode, uid, gid, mtime: {sec: BigInt(mtimeSec), nsec: mtimeNsec}};
+};
+
 const copyDescriptor = (fd: number): FileCopy | Errno => {
 	const statx = Buffer.alloc(STATX_SIZE);
 	const result = statDescriptor(fd, statx);
 	if (isErrno(result)) return result;
-	const {mode, uid, gid, size, mtimeSec, mtimeNsec} = decodeStatx(statx);
-	const attributes = {mode, uid, gid, mtime: {sec: BigInt(mtimeSec), nsec: mtimeNsec}};
+	const attributes = decodeAttributes(statx);
+	const {mode, size} = decodeStatx(statx);
 	if ((mode & S_IFMT) === S_IFLNK) {
 		const content = Buffer.alloc(size);
 		const length = readlinkat(fd, EMPTY_PATH, content);

@@ -129,6 +129,35 @@ export class Restorer {
 		});
 	}
 
+	/**
+	 * Writes a file's former content back into the same inode. It uses a handle of its own, because the client may close
+	 * its handle once the request's deadline has passed.
+	 * @param fill Writes the content to the emptied file.
+	 */
+	rewriteFile(
+		caller: Caller,
+		nodeid: number,
+		mtime: FileAttributes['mtime'],
+		fill: (nodeid: number, fh: number) => 0 | Errno,
+	): 0 | Errno {
+		const {ops, restored, inodes} = this.#parts;
+		if (!inodes.addReference(nodeid)) return Errno.ESTALE;
+		restored.add(identifyCaller(caller), inodes.getIno(nodeid));
+		const result = this.complete(() => {
+			const opened = ops.open(DAEMON, nodeid, O.WRONLY | O.TRUNC, false);
+			if (isErrno(opened)) return opened;
+			const {fh} = opened;
+			const written =
+				fill(nodeid, fh) ||
+				this.#setOtherAttributes(nodeid, fh, {mtime, xattrs: []}) ||
+				ops.flush(DAEMON, nodeid, fh, 0n);
+			ops.release(DAEMON, nodeid, fh, undefined);
+			return written;
+		});
+		ops.forget(nodeid, 1);
+		return result;
+	}
+
 	/** Writes all of `data` at an offset. */
 	write(nodeid: number, fh: number, offset: number, data: Buffer): 0 | Errno {
 		for (let at = 0; at < data.length;) {
@@ -147,7 +176,11 @@ export class Restorer {
 		return owned.statx.readBigUInt64LE(STATX.size) > 0n ? Errno.EEXIST : 0;
 	}
 
-	#setOtherAttributes(nodeid: number, fh: number, {mtime, xattrs}: FileAttributes): 0 | Errno {
+	#setOtherAttributes(
+		nodeid: number,
+		fh: number,
+		{mtime, xattrs}: Pick<FileAttributes, 'mtime' | 'xattrs'>,
+	): 0 | Errno {
 		const {ops} = this.#parts;
 		const results: unknown[] = xattrs.map(({name, value}) =>
 			ops.setxattr(DAEMON, nodeid, cstring(name), value, 0),

@@ -2,6 +2,7 @@
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {deserialize, serialize} from 'node:v8';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry} from '../../../src/fuse/filesystem.ts';
 import {Gate} from '../../../src/membership/gate.ts';
@@ -19,6 +20,7 @@ import {Errno, isErrno} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/system/posix/statx.ts';
+import {monotonicMs} from '../../../src/system/util/steady-clock.ts';
 
 const {EDQUOT} = Errno;
 const MIB = 1 << 20;
@@ -59,7 +61,7 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>, lim
 	const ops = createFilesystem({
 		tables,
 		checkLinkedWrite: undefined,
-		history: undefined,
+		history: {fileLimitBytes: MIB, send: noop},
 		leaseChannel: undefined,
 		connections: shared.connections,
 		replay: shared.echo,
@@ -94,16 +96,18 @@ const setUp = (t: ExecutionContext, sizes: Readonly<Record<string, number>>, lim
 		toStatus(ops.write(caller, find(name), fh, BigInt(size - 1), flags, Buffer.from('x'), false));
 	const sizeOf = (name: string): number => fs.statSync(join(directory, name)).size;
 	const close = (name: string, fh: number): number => {
-		const result = ops.flush(CALLER, find(name), fh, 0n);
-		ops.release(CALLER, find(name), fh, undefined);
+		const nodeid = find(name);
+		const result = ops.flush(CALLER, nodeid, fh, 0n);
+		ops.release(CALLER, nodeid, fh, undefined);
 		return result;
 	};
 	/** Replaces a file as install(1) does. Returns 0 or the first error. */
 	const replace = (name: string, size: number, caller = CALLER): number => {
+		find(name);
 		const fh = ops.unlink(caller, ROOT_NODEID, cstring(name)) || open(name, O.CREAT | O.EXCL, caller);
 		return isErrno(fh) ? fh : writeUpTo(name, fh, size, 0, caller);
 	};
-	return {replace, ops, tables, gate, quota, find, truncate, open, writeUpTo, close, sizeOf};
+	return {directory, replace, ops, tables, gate, quota, find, truncate, open, writeUpTo, close, sizeOf};
 };
 
 test('refuses every way to grow beyond the quota, including holes', t => {
@@ -188,8 +192,8 @@ test('at a full quota, overwrites and shrinks a file that another node has exten
 test('applies the quota to staged content, and counts a commit once', t => {
 	const {quota, open, writeUpTo, close, sizeOf} = setUp(t, {a: LIMIT - 3 * MIB, 'f.conf': MIB});
 	const fh = open('f.conf', O.TRUNC);
-	const results = [2 * MIB, 3 * MIB, 4 * MIB].map(size => writeUpTo('f.conf', fh, size));
-	t.deepEqual([results, sizeOf('f.conf')], [[0, 0, EDQUOT], MIB]);
+	const results = [2 * MIB, 4 * MIB, 3 * MIB].map(size => writeUpTo('f.conf', fh, size));
+	t.deepEqual([results, sizeOf('f.conf')], [[0, EDQUOT, 0], MIB]);
 	t.deepEqual([close('f.conf', fh), sizeOf('f.conf'), quota.usedBytes], [0, 3 * MIB, LIMIT]);
 });
 
@@ -257,4 +261,131 @@ test('limits every kind of name, and leaves a reserve of entries for root', t =>
 	ops.rename(CALLER, ROOT_NODEID, cstring('f2'), ROOT_NODEID, cstring('f3'), 0);
 	ops.rename(CALLER, ROOT_NODEID, cstring('f3'), ROOT_NODEID, cstring('f2'), 0);
 	t.is(quota.report()?.usedEntries, ENTRIES - 2);
+});
+
+const OLD = Buffer.concat([Buffer.from('head'), Buffer.alloc(2 * MIB), Buffer.from('tail')]);
+
+/** Adds the file `f`, which is too large for the history unless its content is given. */
+const setUpSave = (t: ExecutionContext, usedBytes: number, content = OLD) => {
+	const parts = setUp(t, {other: usedBytes - content.length, f: content.length});
+	const {ops, find, open, directory} = parts;
+	const file = join(directory, 'f');
+	fs.writeFileSync(file, content);
+	fs.chmodSync(file, 0o640);
+	fs.utimesSync(file, 99, 99);
+	const remove = (caller = CALLER): number => find('f') && ops.unlink(caller, ROOT_NODEID, cstring('f'));
+	/** The ways to discard the content. Each returns the handle for the new content. */
+	const starts = {
+		O_TRUNC: () => open('f', O.TRUNC),
+		ftruncate() {
+			const fh = open('f', 0);
+			return parts.truncate('f', 0, fh) || fh;
+		},
+		create: () => remove() || open('f', O.CREAT | O.EXCL),
+		mknod: () =>
+			remove() ||
+			toStatus(ops.mknod(CALLER, ROOT_NODEID, cstring('f'), fs.constants.S_IFREG | 0o600, 0)) ||
+			open('f', 0),
+	};
+	const isIntact = (): boolean => {
+		const {mode, mtimeMs} = fs.statSync(file);
+		return fs.readFileSync(file).equals(content) && (mode & 0o777) === 0o640 && mtimeMs === 99_000;
+	};
+	return {...parts, file, remove, starts, isIntact};
+};
+
+for (const start of ['O_TRUNC', 'ftruncate', 'create', 'mknod'] as const)
+	test(`undoes a save that begins with ${start} and is cut short by the quota`, t => {
+		for (const [usedBytes, content] of [
+			[LIMIT, OLD],
+			[2 * LIMIT, OLD],
+			[OLD.length, OLD],
+			[LIMIT - 1, Buffer.from('small')],
+		] as const) {
+			const {starts, writeUpTo, close, isIntact, quota, tables} = setUpSave(t, usedBytes, content);
+			const fh = starts[start]();
+			t.deepEqual(
+				[writeUpTo('f', fh, 2), writeUpTo('f', fh, 2 * LIMIT), close('f', fh)],
+				[0, EDQUOT, EDQUOT],
+			);
+			t.deepEqual([isIntact(), quota.usedBytes, tables.handles.pinKind('former')], [true, usedBytes, []]);
+		}
+	});
+
+test('undoes a save whichever request the quota refuses', t => {
+	const {starts, ops, find, open, truncate, close, isIntact} = setUpSave(t, LIMIT);
+	const from = {nodeid: find('other'), fh: open('other', 0), offset: 0n};
+	for (const request of [
+		(fh: number) => truncate('f', LIMIT, fh),
+		(fh: number) => ops.fallocate(CALLER, find('f'), fh, 0, 0n, BigInt(LIMIT)),
+		(fh: number) => ops.copyFileRange(CALLER, from, {nodeid: find('f'), fh, offset: 0n}, BigInt(LIMIT)),
+	]) {
+		const fh = starts.O_TRUNC();
+		t.deepEqual([request(fh), close('f', fh), isIntact()], [EDQUOT, EDQUOT, true]);
+	}
+});
+
+test('at a full quota, empties a large file, and completes a save that fits or gets its space later', t => {
+	const {starts, truncate, writeUpTo, close, sizeOf} = setUpSave(t, LIMIT);
+	const fitting = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', fitting, 2 * MIB), close('f', fitting), sizeOf('f')], [0, 0, 2 * MIB]);
+	const retried = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', retried, 4 * MIB), truncate('other', 4 * MIB)], [EDQUOT, 0]);
+	t.deepEqual([writeUpTo('f', retried, 4 * MIB), close('f', retried), sizeOf('f')], [0, 0, 4 * MIB]);
+	t.deepEqual([close('f', starts.O_TRUNC()), sizeOf('f')], [0, 0]);
+});
+
+test("after an undo, neither the save's handle nor the program's cleanup changes the file", t => {
+	const {starts, ops, find, remove, truncate, writeUpTo, close, isIntact} = setUpSave(t, LIMIT);
+	const fh = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', fh, LIMIT), ops.flush(CALLER, find('f'), fh, 0n)], [EDQUOT, EDQUOT]);
+	t.deepEqual([writeUpTo('f', fh, 1), truncate('f', 0, fh), close('f', fh)], [EDQUOT, EDQUOT, EDQUOT]);
+	t.deepEqual([remove(), isIntact()], [Errno.ECANCELED, true]);
+	const created = starts.create();
+	t.deepEqual([writeUpTo('f', created, LIMIT), close('f', created)], [EDQUOT, EDQUOT]);
+	t.deepEqual([remove(), isIntact()], [Errno.ECANCELED, true]);
+	const [early, nodeid] = [starts.create(), find('f')];
+	t.deepEqual([writeUpTo('f', early, LIMIT), remove()], [EDQUOT, 0]);
+	t.deepEqual([ops.flush(CALLER, nodeid, early, 0n), isIntact()], [EDQUOT, true]);
+});
+
+test("an undo reverts neither synced content nor another client's save", t => {
+	const {starts, ops, file, find, writeUpTo, close, sizeOf} = setUpSave(t, LIMIT);
+	const synced = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', synced, 2 * MIB), ops.fsync(CALLER, find('f'), synced, false)], [0, 0]);
+	t.deepEqual([writeUpTo('f', synced, LIMIT), close('f', synced), sizeOf('f')], [EDQUOT, 0, 2 * MIB]);
+	const overtaken = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', overtaken, MIB), writeUpTo('f', overtaken, LIMIT)], [0, EDQUOT]);
+	fs.writeFileSync(file, 'other');
+	t.deepEqual([close('f', overtaken), sizeOf('f')], [0, 5]);
+});
+
+test("an undo does not revert another process's removal", t => {
+	const {open, remove, writeUpTo, close, sizeOf} = setUpSave(t, LIMIT);
+	const fh = remove({...CALLER, pid: process.pid}) || open('f', O.CREAT);
+	t.deepEqual([writeUpTo('f', fh, LIMIT), close('f', fh), sizeOf('f')], [EDQUOT, 0, 0]);
+});
+
+test('near the quota, refuses O_TRUNC of a file that is too large to copy, but lets it be emptied', t => {
+	const {open, truncate, sizeOf} = setUp(t, {f: 290 * MIB}, 300 * MIB);
+	t.deepEqual([open('f', O.TRUNC), sizeOf('f')], [EDQUOT, 290 * MIB]);
+	t.deepEqual([truncate('f', 0, open('f', 0)), sizeOf('f')], [0, 0]);
+});
+
+test('does not commit a validated save that the quota has cut short', t => {
+	const {open, writeUpTo, close, sizeOf} = setUp(t, {a: LIMIT - 3 * MIB, 'f.conf': MIB});
+	const fh = open('f.conf', O.TRUNC);
+	t.deepEqual([writeUpTo('f.conf', fh, 9), writeUpTo('f.conf', fh, 4 * MIB)], [0, EDQUOT]);
+	t.deepEqual([close('f.conf', fh), sizeOf('f.conf')], [Errno.ECANCELED, MIB]);
+});
+
+test('does not undo a save that has lasted as long as a log', t => {
+	const {starts, tables, writeUpTo, close, sizeOf} = setUpSave(t, LIMIT);
+	const fh = starts.O_TRUNC();
+	t.deepEqual([writeUpTo('f', fh, 1), writeUpTo('f', fh, LIMIT)], [0, EDQUOT]);
+	const copy = tables.handles.pinKind('former')[0]!.fh;
+	const save: unknown = deserialize(tables.handles.getPayload(copy));
+	tables.handles.setPayload(copy, serialize(Object.assign({}, save, {startMs: monotonicMs() - 3_600_000})));
+	tables.handles.unpin(copy);
+	t.deepEqual([close('f', fh), sizeOf('f')], [0, 1]);
 });

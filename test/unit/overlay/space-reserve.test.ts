@@ -33,7 +33,7 @@ const createStage = ({
 		gate: {hasNoSpace, hasNoSpaceForUsers: hasNoSpace || hasNoSpaceForUsers},
 		saves: {getFormerSize: () => formerSize, findRemoved: () => formerSize, findRecreated: () => formerSize},
 		isCluster: () => true,
-		isResent: () => isResent,
+		isExempt: () => isResent,
 		pause: ms => void pauses.push(ms),
 	});
 	const file = (offset: number) => ({nodeid: 9, fh: 1, offset: BigInt(offset)});
