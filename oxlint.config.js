@@ -96,6 +96,7 @@ const HOMES = {
 	],
 	msgpackr: ['migrate', 'store/batch', 'store/history', 'store/journal'],
 	'p-limit': [
+		'discovery/peer-validator-store.ts',
 		'grants',
 		'cluster',
 		'repair',

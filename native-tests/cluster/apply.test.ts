@@ -1,6 +1,6 @@
 /** `hfs_config apply` on three servers: what readers, writers, backups, mirrors and hooks see of a commit. */
 import {type ExecutionContext} from 'ava';
-import {type Cluster, ROOT, runHfsConfig} from '../support/cluster/cluster.ts';
+import {Cluster, ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
 import {closeHistoryGaps} from '../support/cluster/history-gaps.ts';
 import {listAnnouncements, readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
@@ -14,6 +14,7 @@ import {
 	RELEASE_TARGET,
 } from '../support/cluster/releases.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -170,6 +171,70 @@ nativeTest(
 		await runHfsConfig(h2, 'apply', '/srv/guarded', 'guarded', '--yes');
 	},
 );
+
+nativeTest(
+	NEEDS,
+	'a node rejects plain writes for whose paths only other members have a validator',
+	async t => {
+		const cluster = await threeServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const install = async (host: Host): Promise<void> => {
+			await host.shell(
+				`printf '#!/bin/sh\\n# hekafs-paths: lacking/*.json\\n' >/run/v; install -D /run/v /etc/hekafs.d/json`,
+			);
+			await cluster.daemon(host).waitForOutput(/validator json loaded/);
+		};
+		const run = async (line: string) => h2.exec(['sh', '-c', `cd ${ROOT}/lacking && ${line}`]);
+		await h2.shell(`mkdir ${ROOT}/lacking; cd ${ROOT}/lacking; echo old >a.json; echo { >draft`);
+		for (const host of [h1, h3]) await install(host);
+		await waitFor(
+			async () =>
+				/"h1".*"h3"|"h3".*"h1"/s.test(
+					(await h2.exec(['cat', '/var/lib/hekafs/peer-validators.json'])).stdout,
+				),
+			{
+				what: 'h2 knows the validators',
+			},
+		);
+		for (const line of ['cp draft a.json', 'install draft a.json', 'mv draft a.json', 'ln draft b.json'])
+			t.regex((await run(line)).stderr, /Operation canceled/, line);
+		t.is(await h1.shell(`cd ${ROOT}/lacking; cat a.json; ls`), 'old\na.json\ndraft\n');
+		t.regex(await h2.readFile(`${ROOT}/.hekafs/rejected`), /b\.json\tjson\tthis node lacks .* on h1, h3;/);
+		t.like(await run('cp draft other'), {exitCode: 0});
+
+		await install(h2);
+		t.like(await run('cp draft a.json'), {exitCode: 0});
+		for (const host of [h2, h1, h3]) {
+			await host.run(['rm', '/etc/hekafs.d/json']);
+			await cluster.daemon(host).waitForOutput(/validator json unloaded/);
+		}
+		t.like(await run('cp draft b.json && rm -r ../lacking'), {exitCode: 0});
+	},
+);
+
+soakTest(NEEDS, 'a node remembers the validator of an unreachable member across a restart', async t => {
+	await using cluster = await Cluster.startServing(3);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	const install = `printf '#!/bin/sh\\n# hekafs-paths: *.json\\n' >/run/v; install -D /run/v /etc/hekafs.d/json`;
+	const write = async () => h2.exec(['cp', '/etc/passwd', `${ROOT}/a.json`]);
+	await h1.shell(install);
+	await waitFor(
+		async () => (await h2.exec(['grep', 'h1', '/var/lib/hekafs/peer-validators.json'])).exitCode === 0,
+		{
+			what: 'h2 knows the validator',
+		},
+	);
+	await h1.powerOff();
+	await stopHekafsd(cluster.daemon(h2));
+	await cluster.start(h2);
+	await waitForSentinel(h2, 'writable', true);
+	t.regex((await write()).stderr, /Operation canceled/);
+	await h2.shell(install);
+	await cluster.daemon(h2).waitForOutput(/validator json loaded/);
+	await h2.run(['rm', '/etc/hekafs.d/json']);
+	await cluster.daemon(h2).waitForOutput(/validator json unloaded/);
+	t.like(await write(), {exitCode: 0});
+});
 
 /** Installs a hook on all nodes until the end of the test. */
 const installHook = async (

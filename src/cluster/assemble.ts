@@ -1,4 +1,5 @@
 /** Assembles the services that other nodes and the admin use, and binds them to the endpoints. */
+import {PeerValidatorStore} from '../discovery/peer-validator-store.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 import {type RepairParts, type RepairDependencies} from '../repair/assemble.ts';
@@ -15,7 +16,7 @@ import {times} from '../system/times.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {type TurnPeers} from '../deploy/hooks/hook-turn.ts';
 import {type Plugins} from '../deploy/plugin-service.ts';
-import {createPlugins, fetchPeerValidators, type PluginSettings} from './daemon-plugins.ts';
+import {createPlugins, type PluginSettings} from './daemon-plugins.ts';
 import {createMemberLog, listFormerMembers} from './trust/audit.ts';
 import {TokenLedger} from './trust/token-ledger.ts';
 import {createMemberQueries} from './member-queries.ts';
@@ -25,6 +26,7 @@ import {listClusterHooks} from './cluster-hooks.ts';
 import {testLinks} from './node-links.ts';
 import {createSeedHandlers} from './seeds.ts';
 import {handleConnectBack, handleReachRequest} from './api/reach.ts';
+import {ValidatorExchange} from './validator-exchange.ts';
 
 /** Dependencies of `assembleCluster`. */
 export interface ClusterDependencies extends Omit<
@@ -98,8 +100,19 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		copies: {...settings, releaseMirror: store.releaseMirror},
 		suspension: () => machine.suspension,
 	});
+	const isBound = settings.backend.kind === 'gluster' && settings.validatorFailure === 'refuse';
+	const peerValidators: ValidatorExchange = new ValidatorExchange({
+		store: isBound ? new PeerValidatorStore(settings.state) : undefined,
+		discovery,
+		isMember: uuid => keys.keyring.findValidKeys(uuid).length > 0,
+		listLocal: () => plugins.validation.validators.all,
+		notify: async peer => dependencies.client.sendOnce(peer, '/v1/peer/validators', {}, times.lostHostMs),
+		changed: () => plugins.publishPatterns(),
+	});
 	const plugins: Plugins = createPlugins({
 		...settings,
+		peerValidators,
+		validatorsChanged: () => peerValidators.handleLocalChange(),
 		node,
 		barriers: store.barriers,
 		proveMirror: store.proveMirror,
@@ -168,8 +181,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 			followers,
 		),
 		report,
-		listPeerValidators: async () =>
-			settings.validatorFailure === 'refuse' ? fetchPeerValidators(discovery) : [],
+		peerValidators,
 		clusterHooks: {list: async () => listClusterHooks(report(), discovery, dependencies.client)},
 		contacts: () => discovery.listContacts(),
 		metrics: async () => reporter.metrics(),
@@ -187,7 +199,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		seeds: createSeedHandlers(settings, node, store.batches),
 		locks: createLockListing(settings, dependencies, getOverlay),
 	};
-	return {trust, plugins, reporter, page, control, handlers};
+	return {trust, plugins, peerValidators, reporter, page, control, handlers};
 };
 
 export type ClusterParts = ReturnType<typeof assembleCluster>;

@@ -1,8 +1,6 @@
 /** Connects validators and hooks to the daemon's private mount, mirror and overlay. */
 import {type HookSource} from '../deploy/hooks/hook-service.ts';
 import {Plugins, type PluginsOptions} from '../deploy/plugin-service.ts';
-import {listPeerValidators, type PeerValidator} from '../deploy/validators/peer-validators.ts';
-import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -10,7 +8,6 @@ import {type Overlay} from '../overlay/overlay.ts';
 import {recordRejectedWrite} from '../overlay/validation/rejection-record.ts';
 import {DirectoryReader, type ProvedMirror, ProvedTree} from '../store/mirror/tree-reader.ts';
 import {type BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
-import {withTimeout} from '../system/util/wait.ts';
 
 /** The settings of hekafsd that concern plugins. */
 export interface PluginSettings extends Pick<
@@ -23,7 +20,12 @@ export interface PluginSettings extends Pick<
 }
 
 interface DaemonPluginsOptions
-	extends PluginSettings, Pick<PluginsOptions, 'peers' | 'nameNode' | 'root' | 'changed' | 'log'> {
+	extends
+		PluginSettings,
+		Pick<
+			PluginsOptions,
+			'peers' | 'peerValidators' | 'validatorsChanged' | 'nameNode' | 'root' | 'changed' | 'log'
+		> {
 	readonly node: ControllerState;
 	readonly barriers: Pick<BarrierWatcher, 'isBarred'>;
 	/** See `Store.proveMirror`. */
@@ -66,16 +68,4 @@ export const createPlugins = (options: DaemonPluginsOptions): Plugins => {
 			if (ring !== undefined) recordRejectedWrite(ring, write);
 		},
 	});
-};
-
-/** A member that takes longer must not delay a deployment, so its previous report counts. */
-const PEER_POLL_MS = 1000;
-
-/** Asks the members that are up for their validators. Version 0.5.0 reports them without patterns. Never rejects. */
-export const fetchPeerValidators = async (
-	discovery: Pick<DiscoveryLoop, 'members' | 'pollNodes' | 'reports'>,
-): Promise<readonly PeerValidator[]> => {
-	const up = discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid]));
-	if (up.length > 0) await withTimeout(discovery.pollNodes(up), PEER_POLL_MS, () => undefined);
-	return listPeerValidators(discovery.reports());
 };

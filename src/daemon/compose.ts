@@ -230,6 +230,7 @@ export class Components {
 
 	/** A round of polls has ended. See `DiscoveryLoop.start`. */
 	async onDiscovery(peers: readonly Member[] | null): Promise<void> {
+		this.cluster.peerValidators.handleDiscovery();
 		await this.#machine.handleDiscovery(peers);
 		this.repair.applyReports(this.discovery.reports());
 		this.store.history.clock.update();

@@ -11,6 +11,8 @@ export interface PluginsOptions extends HookServiceOptions, ValidationServiceOpt
 	readonly scaleInterval: (intervalMs: number) => number;
 	/** Receives `ValidationService.patterns` after each change. */
 	readonly publishPatterns: (patterns: readonly string[]) => void;
+	/** Called at the start, and after each change of this node's validators. */
+	readonly validatorsChanged?: () => void;
 }
 
 /** The validators and hooks of one node. */
@@ -33,7 +35,8 @@ export class Plugins {
 	 * finished.
 	 */
 	start(): void {
-		this.#publishPatterns();
+		this.publishPatterns();
+		this.#options.validatorsChanged?.();
 		// `validation.load` has already scanned the validators.
 		void this.hooks.reload();
 		const {tasks, scaleInterval, plugins} = this.#options;
@@ -79,14 +82,16 @@ export class Plugins {
 		try {
 			if (await this.hooks.reload()) this.#options.changed();
 			if (!(await this.validation.reload())) return;
-			this.#publishPatterns();
+			this.publishPatterns();
 			this.#options.changed();
+			this.#options.validatorsChanged?.();
 		} catch (error) {
 			this.#options.log(`plugins: ${describeError(error)}`);
 		}
 	}
 
-	#publishPatterns(): void {
+	/** Passes `ValidationService.patterns` on. Call it after a change of the other members' validators. */
+	publishPatterns(): void {
 		this.#options.publishPatterns(this.validation.patterns);
 		this.hooks.isValidated = compileGlobs(this.validation.patterns);
 	}

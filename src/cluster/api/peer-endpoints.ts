@@ -91,6 +91,8 @@ const answerSchema: z.ZodType<ChangeResponse> = z.discriminatedUnion('kind', [
 /** A handler's HekafsError reaches the sender with its code, message and remedy. */
 export const PEER_ENDPOINTS = {
 	[PEER_STATUS_PATH]: {handler: 'local.peerReport'},
+	/** Polls the sender, which has a validator that this node lacks. Version 0.6.0 lacks this. */
+	'/v1/peer/validators': {handler: 'local.validatorsChanged'},
 	/** Prepares for an upcoming change of the server set, without disturbing users. */
 	'/v1/peer/announce': {handler: 'peers.announce', request: setRequestSchema},
 	/** Sets the write gate to `switching` and drains writes, immediately before a server set change. */

@@ -2,6 +2,7 @@
 import {type PeerValidator} from '../../deploy/validators/peer-validators.ts';
 import {type MirrorCoverage} from '../../store/lease/coverage.ts';
 import {type Snapshots} from '../../store/lease/snapshots.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
 import {toAnonymousReport, toPublicReport, toPeerReport, type StatusReport} from '../../membership/report.ts';
 import {sendJson, sendResponse} from './responses.ts';
@@ -42,7 +43,11 @@ export interface RouteHandlers extends Omit<Services, 'local'> {
 	/** Called when a client other than a peer requests the status or the metrics. */
 	readonly onStatusRequest?: () => void;
 	readonly contacts?: () => readonly PeerContact[];
-	readonly listPeerValidators?: () => Promise<readonly PeerValidator[]>;
+	/** See `ValidatorExchange`. */
+	readonly peerValidators?: {
+		list(): readonly PeerValidator[];
+		refresh(nodes?: readonly NodeUuid[]): Promise<void>;
+	};
 	/** See `LastBackup.record`. */
 	readonly recordBackup?: (asOf: string) => Promise<void>;
 	readonly snapshots: Pick<Snapshots, 'serve' | 'check'>;
@@ -107,7 +112,7 @@ const statusRoutes = ({
 const createLocalService = ({
 	report,
 	contacts,
-	listPeerValidators,
+	peerValidators,
 	recordBackup,
 	snapshots,
 	readCoverage,
@@ -115,8 +120,13 @@ const createLocalService = ({
 	peerReport: ({from}) => toPeerReport(toPublicReport(report(), {isForMember: true}), from),
 	contacts: () => contacts?.() ?? [],
 	async peerValidators({line}) {
-		for (const each of (await listPeerValidators?.()) ?? []) line(JSON.stringify(each));
+		await peerValidators?.refresh();
+		for (const each of peerValidators?.list() ?? []) line(JSON.stringify(each));
 		return {text: ''};
+	},
+	async validatorsChanged({from}) {
+		await peerValidators?.refresh([from]);
+		return {};
 	},
 	async snapshot(request, context) {
 		await snapshots.serve(request, {...context, send: snapshot => context.line(JSON.stringify(snapshot))});

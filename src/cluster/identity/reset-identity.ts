@@ -4,6 +4,7 @@
  */
 import {existsSync, mkdirSync, mkdtempSync, renameSync, rmSync} from 'node:fs';
 import path from 'node:path';
+import {PEER_VALIDATORS_FILE} from '../../discovery/peer-validator-store.ts';
 import {setBrickAside} from '../../gluster/brick-directory.ts';
 import {type NodeStateStore} from '../../heal/node-state-store.ts';
 import {replaceFile} from '../../system/util/replace-file.ts';
@@ -20,6 +21,7 @@ const ARCHIVED = [
 	'node-uuid',
 	MACHINE_FILE,
 	PEER_NAMES_FILE,
+	PEER_VALIDATORS_FILE,
 	'brick-clocks.json',
 	'scrub.json',
 	'journal.json',

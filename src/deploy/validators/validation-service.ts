@@ -2,6 +2,8 @@
 import {readFile} from 'node:fs/promises';
 import {dirname} from 'node:path';
 import pLimit from 'p-limit';
+import {sanitizeText} from '../../membership/decode.ts';
+import {MAX_REASON_LENGTH} from '../../membership/reason.ts';
 import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
 import {displayPath, escapePath} from '../../store/journal/log.ts';
 import {type TreeAccess} from '../../store/mirror/tree-reader.ts';
@@ -13,9 +15,10 @@ import {readFileOrEmpty} from '../../system/posix/process-status.ts';
 import {assumeBytePath, type BytePath, getParentPath, pathToBytes} from '../../system/util/byte-path.ts';
 import {namesDirectory} from '../../system/util/globs.ts';
 import {allowSearch, prepareValidatorUser, type TreeBase} from '../plugins/validator-user.ts';
+import {compileUnchecked, type PeerValidator} from './peer-validators.ts';
 import {formatRejection, RecentRejections} from './rejections.ts';
 import {compileCheckedPaths, grantReadAccess, listEnclosingDirectories, TreeCopy} from './tree-copy.ts';
-import {type DryRunResult, type FailurePolicy, Validators} from './validators.ts';
+import {type ContentRejection, type DryRunResult, type FailurePolicy, Validators} from './validators.ts';
 
 /** A file's new content, to be validated. */
 export interface ValidationRequest {
@@ -65,6 +68,8 @@ export interface ValidationServiceOptions {
 	readonly recordRejection: (write: RejectedWrite) => void;
 	/** Receives the names of the validators that cannot be loaded, after each scan of the folder. */
 	readonly reportUnusable: (names: readonly string[]) => void;
+	/** The validators of the other members. `refresh` polls these members, and never rejects. */
+	readonly peerValidators?: {list(): readonly PeerValidator[]; refresh(): Promise<void>};
 	/** Called when the plugin report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
@@ -115,9 +120,11 @@ export class ValidationService {
 		this.#loaded = new Promise(resolve => (this.#resolveLoaded = resolve));
 	}
 
-	/** Glob patterns of all files that must be validated. */
+	/** Glob patterns of all files that must be validated, even if only other members have the validator. */
 	get patterns(): readonly string[] {
-		return [...new Set([...this.#inheritedPatterns, ...this.validators.patterns])];
+		const peers = (this.#options.peerValidators?.list() ?? []).flatMap(({patterns}) => patterns);
+		const files = peers.filter(each => !namesDirectory(each));
+		return [...new Set([...this.#inheritedPatterns, ...this.validators.patterns, ...files])];
 	}
 
 	/** Content of `.hekafs/rejected`. */
@@ -129,7 +136,8 @@ export class ValidationService {
 	async check({path, content, uid, pid, fh}: ValidationRequest): Promise<boolean> {
 		await this.#loaded;
 		const text = Buffer.from(path).toString();
-		const refusal = await this.validators.check(text, content, this.#options.root() ?? '');
+		const [missing] = await this.#findMissing(text);
+		const refusal = missing ?? (await this.validators.check(text, content, this.#options.root() ?? ''));
 		if (fh !== undefined) this.#pendingWrites.delete(fh);
 		if (refusal === undefined) return true;
 		const rejection = {timeMs: Date.now(), path: Uint8Array.from(path), uid, fh, ...refusal};
@@ -179,7 +187,28 @@ export class ValidationService {
 	/** Validates content for `hfs_config validate`; see `Validators.dryRun`. */
 	async dryRun(path: string, content: Uint8Array): Promise<readonly DryRunResult[]> {
 		await this.#loaded;
-		return this.validators.dryRun({path, content, root: this.#options.root() ?? ''});
+		const missing = await this.#findMissing(path);
+		return [
+			...(await this.validators.dryRun({path, content, root: this.#options.root() ?? ''})),
+			...missing.map(({validator: name, message}) => ({name, result: 'failed', message}) as const),
+		];
+	}
+
+	/** Returns a rejection for each validator of a path that only other members have. A deployment has the same rule. */
+	async #findMissing(path: string): Promise<readonly ContentRejection[]> {
+		const {peerValidators} = this.#options;
+		const find = (): readonly PeerValidator[] =>
+			(peerValidators?.list() ?? []).filter(peer => compileUnchecked(peer, this.validators.all)(path));
+		if (find().length === 0) return [];
+		// The members may have removed it since their last report.
+		await peerValidators?.refresh();
+		return find().map(({name, host, hosts = [host]}) => ({
+			validator: sanitizeText(name, MAX_REASON_LENGTH),
+			message: sanitizeText(
+				`this node lacks the validator, which is installed on ${hosts.join(', ')}; install it here, or write the file there`,
+				MAX_REASON_LENGTH,
+			),
+		}));
 	}
 
 	/**

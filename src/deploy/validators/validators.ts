@@ -161,7 +161,7 @@ interface ValidatorsOptions {
 }
 
 /** Why content was rejected. */
-interface ContentRejection {
+export interface ContentRejection {
 	readonly validator: string;
 	readonly message: string;
 }

@@ -9,7 +9,7 @@ import {logLineToJson} from '../../../src/store/journal/log.ts';
 import {parseReport, toPublicReport} from '../../../src/membership/report.ts';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {createPlugins} from '../../../src/cluster/daemon-plugins.ts';
-import {type Plugins} from '../../../src/deploy/plugin-service.ts';
+import {type Plugins, type PluginsOptions} from '../../../src/deploy/plugin-service.ts';
 import {LinkedHookFinder} from '../../../src/deploy/hooks/linked-hooks.ts';
 import {Problems} from '../../../src/heal/problems.ts';
 import {HekafsError} from '../../../src/system/errors.ts';
@@ -28,7 +28,7 @@ crash) exit 127 ;;
 esac
 `;
 
-const loadPlugins = async (t: ExecutionContext) => {
+const loadPlugins = async (t: ExecutionContext, peerValidators?: PluginsOptions['peerValidators']) => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-plugins-'));
 	writeFileSync(join(directory, 'check'), VALIDATOR, {mode: 0o755});
 	const ring = new JournalRing(createRingBuffer(64 * 1024));
@@ -58,6 +58,7 @@ const loadPlugins = async (t: ExecutionContext) => {
 		barriers: {isBarred: async () => Promise.resolve(false)},
 		proveMirror: async () => Promise.resolve(undefined),
 		peers: {self: NODE_A, list: () => [], ask: async () => Promise.resolve(null)},
+		...(peerValidators && {peerValidators}),
 		nameNode: String,
 		changed: () => undefined,
 		log: text => logged.push(text),
@@ -278,4 +279,17 @@ test('an unusable hook counts as linked if its scan fails, unless the failure is
 	const find = () => finder.find('1', hooks, assumeBytePath('sites'));
 	t.true(await pollUntil(() => find() !== undefined, POLL));
 	t.deepEqual([find(), errors], [hooks, []]);
+});
+
+test('rejects a write that only other members would validate, unless they have removed the validator', async t => {
+	const peer = {name: 'other', patterns: ['a.*', 'd/'], host: 'h1', hosts: ['h1', 'h3']};
+	let [known, reported] = [[peer], [peer]];
+	const refresh = async (): Promise<void> => Promise.resolve(void (known = reported));
+	const {plugins, write} = await loadPlugins(t, {list: () => known, refresh});
+	t.deepEqual(plugins.validation.patterns, ['*.conf', 'a.*']);
+	t.false(await write('good'));
+	t.regex(plugins.validation.rejected, /a\.conf\tother\tthis node lacks .* on h1, h3;/);
+	t.like(await plugins.validation.dryRun('a.json', Buffer.alloc(0)), [{name: 'other', result: 'failed'}]);
+	reported = [];
+	t.true(await write('good'));
 });
