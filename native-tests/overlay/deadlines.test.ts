@@ -1,8 +1,10 @@
 /** Each request class has its own deadline. An overdue request gets ETIMEDOUT while its thread still hangs. */
 import {writeFileSync} from 'node:fs';
+import {once} from 'node:events';
 import test from 'ava';
 import {start} from '../support/child.ts';
 import {withOverlay} from '../support/overlay/overlay-under-test.ts';
+import {holdTruncationPath} from '../support/programs.ts';
 
 /** Opens the file, waits for `go`, then prints the result and duration of one write. */
 const DELAYED_WRITER = `import errno, os, sys, time
@@ -58,4 +60,25 @@ test.serial('reads, writes and lock waits each time out after their own deadline
 			{detached: true, deadlines: {readsMs: 4000, writesMs: 12_000, lockWaitsMs: 5000}},
 		);
 	});
+});
+
+test.serial('a write does not overtake a truncation of its file that has timed out', async t => {
+	await withOverlay(
+		t,
+		async ({mnt, pid, ok}) => {
+			await ok('echo old >$M/f');
+			const tracer = start('python3', [holdTruncationPath, String(pid)]);
+			await once(tracer.child.stdout!, 'data');
+			try {
+				t.regex((await start('truncate', ['-s', '0', `${mnt}/f`]).result).stderr, /timed out/);
+				t.regex((await start('sh', ['-c', `echo new >${mnt}/f`]).result).stderr, /timed out/);
+				await ok('echo other >$M/g');
+			} finally {
+				tracer.child.kill('SIGKILL');
+				await tracer.result;
+			}
+			t.is(await ok('echo new >$M/f; cat $M/f'), 'new');
+		},
+		{deadlines: {readsMs: 3000, writesMs: 3000}},
+	);
 });

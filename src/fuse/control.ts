@@ -351,10 +351,34 @@ export class ControlBlock {
 			const at = this.#slotOffset(other);
 			if (Atomics.load(shared, at + DEQUEUING) === 1) return true;
 			const isRelease = this.runningToken(other) !== 0 && shared[at + REQUEST_OPCODE] === OPCODE.RELEASE;
-			const isEarlier = ((shared[at + UNIQUE_LOW]! - shared[own + UNIQUE_LOW]!) | 0) < 0;
-			if (isRelease && isEarlier && shared[at + NODEID] === shared[own + NODEID]) return true;
+			if (isRelease && this.#precedesOnInode(at, own)) return true;
 		}
 		return false;
+	}
+
+	/**
+	 * Whether another worker is still running an earlier request for the same inode, although its client has got an error.
+	 * @param isRelevant Selects those requests by their opcode.
+	 */
+	followsAbandoned(slot: number, isRelevant: (opcode: number) => boolean): boolean {
+		const own = this.#slotOffset(slot);
+		for (let other = 0; other < this.usedSlots; other++) {
+			const at = this.#slotOffset(other);
+			if (
+				this.hasReply(other) &&
+				isRelevant(this.#shared[at + REQUEST_OPCODE]!) &&
+				this.#precedesOnInode(at, own)
+			)
+				return true;
+		}
+		return false;
+	}
+
+	/** Whether the requests at two slot offsets are for the same inode, and the kernel has sent the first one earlier. */
+	#precedesOnInode(first: number, second: number): boolean {
+		const shared = this.#shared;
+		const isEarlier = ((shared[first + UNIQUE_LOW]! - shared[second + UNIQUE_LOW]!) | 0) < 0;
+		return isEarlier && shared[first + NODEID] === shared[second + NODEID];
 	}
 
 	/**

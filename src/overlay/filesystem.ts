@@ -83,6 +83,8 @@ export interface FilesystemOptions extends Pick<RecordingParts, 'history' | 'flu
 	/** As in `GuardOptions`. */
 	readonly isResent: () => boolean;
 	/** As in `GuardOptions`. */
+	readonly followsAbandonedChange?: () => boolean;
+	/** As in `GuardOptions`. */
 	readonly onDisconnect: () => void;
 	/** As in `ThreadContextParts`. */
 	readonly onLockConfirmation?: () => void;
@@ -301,6 +303,7 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		root,
 		waitMs,
 		isAnswered,
+		followsAbandonedChange: options.followsAbandonedChange,
 		isResent,
 		onDisconnect,
 		beforeSlowCall,

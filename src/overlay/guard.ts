@@ -105,6 +105,8 @@ export interface GuardOptions {
 	readonly waitMs: number;
 	/** Whether the client has already received an error or has exited. The request must then not be executed. */
 	readonly isAnswered?: () => boolean;
+	/** Whether a change of the same inode has timed out, and can still take effect. A later change must not overtake it. */
+	readonly followsAbandonedChange?: (() => boolean) | undefined;
 	/** Whether a crashed hekafsd may already have executed this request. */
 	readonly isResent?: () => boolean;
 	/**
@@ -130,6 +132,7 @@ export class Guard {
 	readonly #root: CurrentRoot;
 	readonly #onDisconnect: () => void;
 	readonly #hasDentryCycle: () => boolean;
+	readonly #followsAbandonedChange: () => boolean;
 	readonly #beforeSlowCall: (() => void) | undefined;
 	#isForXattr = false;
 	readonly #announce: (generation: number) => 0 | Errno;
@@ -160,6 +163,7 @@ export class Guard {
 		this.isResent = () => !this.isCompleting && options.isResent?.() === true;
 		this.#onDisconnect = options.onDisconnect ?? (() => undefined);
 		this.#hasDentryCycle = options.hasDentryCycle ?? (() => false);
+		this.#followsAbandonedChange = options.followsAbandonedChange ?? (() => false);
 		this.#beforeSlowCall = options.beforeSlowCall;
 		this.#announce = options.announce ?? (() => 0);
 		this.#locks = options.locks ?? {mayExist: () => false, check: () => 0};
@@ -220,6 +224,8 @@ export class Guard {
 		// The reply to the first attempt was lost with the crashed process.
 		let lost: T | Errno | undefined = this.isResent() ? EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
+		const awaited = this.#awaitAbandonedChange();
+		if (awaited !== 0) return lost ?? awaited;
 		let retryDeadline: RetryDeadline | undefined;
 		for (;;) {
 			const generation = this.#enter(lost !== undefined);
@@ -256,6 +262,17 @@ export class Guard {
 				return lost ?? EROFS;
 			if (this.#gate.isMountUsable) backOff(result);
 		}
+	}
+
+	/** Blocks while `followsAbandonedChange`. Returns -EROFS once the gate refuses, and -EINTR once the client has an error. */
+	#awaitAbandonedChange(): 0 | Errno {
+		while (this.#followsAbandonedChange()) {
+			if (this.refusing) return EROFS;
+			if (this.isAnswered() && !this.isCompleting) return EINTR;
+			this.#beforeSlowCall?.();
+			pause(RETRY_DELAY_MS);
+		}
+		return 0;
 	}
 
 	/**

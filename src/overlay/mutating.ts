@@ -28,6 +28,9 @@ const ALWAYS_MUTATES: ReadonlySet<number> = new Set([
 /** Whether every request with this opcode is a mutation, regardless of its arguments. */
 export const alwaysMutates = (opcode: number): boolean => ALWAYS_MUTATES.has(opcode);
 
+/** Whether a request with this opcode can be a mutation. */
+export const mayMutate = (opcode: number): boolean => alwaysMutates(opcode) || opcode === OPCODE.OPEN;
+
 /** Whether open(2) flags request write access or truncation. */
 export const opensForWriting = (flags: number): boolean =>
 	(flags & O.ACCMODE) !== O.RDONLY || (flags & O.TRUNC) !== 0;

@@ -10,6 +10,7 @@ import {write} from '../system/posix/files.ts';
 import {times} from '../system/times.ts';
 import {createFilesystem} from './filesystem.ts';
 import {beginMainThreadCall, callMainThread, fetchFromMainThread} from './main-thread-call.ts';
+import {mayMutate} from './mutating.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
@@ -73,6 +74,7 @@ serve(
 		},
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.hasReply(fuse.slot),
+		followsAbandonedChange: () => control.followsAbandoned(fuse.slot, mayMutate),
 		extendDeadline: () => control.extendDeadline(fuse.slot),
 		isResent: () => control.isResent(fuse.slot),
 		beforeSlowCall,
