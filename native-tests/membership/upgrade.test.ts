@@ -57,7 +57,7 @@ const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]):
 	t.is(await readPid(host, 'hekafsd'), daemon, 'a reload, not a restart');
 	await waitForProgress(hosts.slice(-1));
 	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
-	t.is(await readPid(host, 'brick'), brick, 'the brick keeps running');
+	t.not(await readPid(host, 'brick'), brick, 'the brick has restarted with its new volfile (ADR-0112)');
 };
 
 /** Changes a file on one node, and reverts it on another. */
