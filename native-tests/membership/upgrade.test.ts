@@ -55,9 +55,10 @@ const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]):
 	await unpack(host, repositoryPath);
 	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.5.0`), '');
 	t.is(await readPid(host, 'hekafsd'), daemon, 'a reload, not a restart');
+	await waitForSentinel(host, 'healthy', true);
+	t.not(await readPid(host, 'brick'), brick, 'the brick has its new volfile before the node is healthy');
 	await waitForProgress(hosts.slice(-1));
 	for (const each of hosts) await waitForSentinel(each, 'healthy', true);
-	t.not(await readPid(host, 'brick'), brick, 'the brick has restarted with its new volfile (ADR-0112)');
 };
 
 /** Changes a file on one node, and reverts it on another. */

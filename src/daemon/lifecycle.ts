@@ -5,6 +5,7 @@ import {describeError, HekafsError} from '../system/errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
 import {generationDirectory, generationName} from '../heal/gluster-ports.ts';
 import {openLockCheckStore} from '../heal/reconfigure/lock-check.ts';
+import {reportOutdatedBrick} from '../heal/local-brick.ts';
 import {LocalMount} from '../heal/local-mount.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
 import {ControllerState} from '../heal/controller-state.ts';
@@ -147,6 +148,7 @@ const startCluster = async (
 	const previousReplay = waitForPreviousReplay(overlay, handover?.overlay.echo);
 	try {
 		if (current !== undefined) await node.ports.overlay.switchTo(current.generation, current, undefined);
+		if (current !== undefined) await reportOutdatedBrick(node);
 		loop.takeOver(handover?.heals);
 	} catch (error) {
 		log(`cannot reuse the private mount of the previous hekafsd: ${describeError(error)}`);

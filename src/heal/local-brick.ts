@@ -100,6 +100,15 @@ export const brickMatchesDesiredState = async (node: ControllerState): Promise<b
 	return !node.problems.has('brick') && node.ports.bricks.isRunning(exported, directory);
 };
 
+/**
+ * Reports a brick that the control loop is about to restart, as after an upgrade that changes its volfile. The node would
+ * otherwise be `healthy` until then, and the next server of a rolling upgrade could restart its brick at the same time.
+ */
+export const reportOutdatedBrick = async (node: ControllerState): Promise<void> => {
+	if (node.state?.pending === null && !(await brickMatchesDesiredState(node)))
+		node.brick.recordFailure(reasonFor.brickDown('it is about to restart with the settings of this hekafsd'));
+};
+
 /** Returns this node's UUID if its brick is running or will be started in the next tick, otherwise undefined. */
 export const localServerUuid = (node: ControllerState): NodeUuid | undefined =>
 	desiredExport(node.state, node.self) === undefined ||
