@@ -57,7 +57,7 @@ const requireWritableOverlay = async (path: string): Promise<void> => {
 };
 
 /**
- * Call after ESTALE. Opening a path again normally cures that, but a bind mount refers to the same file for ever.
+ * Call after ESTALE. Opening a path again normally cures that, but a bind mount always refers to the same file.
  * @throws HekafsError HEKAFS_REFUSED if the path is in a bind mount of a file or directory that is gone.
  */
 export const refuseStaleBindMount = async (path: string): Promise<void> => {

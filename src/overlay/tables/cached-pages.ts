@@ -85,7 +85,7 @@ export class CachedPages {
 	}
 
 	/**
-	 * Records a size that the kernel is told.
+	 * Records the size in a reply to the kernel.
 	 * @param size Its low half, as a signed number.
 	 */
 	noteSize(nodeid: number, size: number): void {

@@ -75,7 +75,7 @@ const start = (mirror: ScratchMirror) => {
 	const noop = (): undefined => undefined;
 	/** Stands for the history. */
 	const fates = new Map<bigint, InodeFate>();
-	/** The node IDs whose pages the kernel was told to drop. */
+	/** The node IDs whose pages were invalidated. */
 	const dropped: number[] = [];
 	const marks = new SeenMarks(mirror.directory, dirtyQueue, {hasMirrored: () => false}, mirror.tasks);
 	marks.stop();

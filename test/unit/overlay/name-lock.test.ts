@@ -35,6 +35,7 @@ const setUp = (t: ExecutionContext, lockFlags: string) => {
 	};
 	const use = (_nodeid: unknown, _generation: unknown, run: (fd: number) => unknown): unknown => run(own);
 	// Cast: the operations use no other part before they fail.
+	// Cast: the operations under test use only these members of the context.
 	const ctx = {
 		guard: {isResent: () => false, isAnswered: () => false, mutate: (run: (at: number) => unknown) => run(1)},
 		root: {isFuse: true},
