@@ -42,6 +42,7 @@ const LAYERS = [
 	['cli', 'cli/doctor'],
 	['daemon', 'daemon/settings'],
 	['migrate'],
+	['follower'],
 	['grants'],
 	['cluster', 'cluster/identity', 'cluster/trust', 'cluster/api', 'cluster/daemon-plugins.ts'],
 	[
@@ -56,17 +57,22 @@ const LAYERS = [
 	['discovery'],
 	['heal'],
 	[...OVERLAY_LAYERS, 'inotify'].map(name => `overlay/${name}`),
-	['deploy', 'deploy/plan', 'deploy/hooks', 'deploy/validators', 'deploy/plugins'],
+	['delivery'],
+	['deploy', 'deploy/plan', 'deploy/validators', 'deploy/plugins'],
 	[
 		'store',
 		'store/transaction',
 		'store/lease',
 		'store/history',
 		'store/backup',
+		'store/tree',
 		'store/mirror',
 		'store/batch',
 		'store/journal',
 		'store/node.ts',
+		'store/members.ts',
+		'store/audit.ts',
+		'store/availability.ts',
 	],
 	['gluster'],
 	['fuse'],
@@ -84,7 +90,7 @@ const HOMES = {
 	koffi: ['system/posix/libc.ts'],
 	leven: ['daemon/settings/config-sources.ts', 'deploy/plugins/header.ts'],
 	'lru-cache': [
-		'grants/feed',
+		'delivery',
 		'cluster/api',
 		'discovery',
 		'deploy',
@@ -101,6 +107,8 @@ const HOMES = {
 		'cluster',
 		'repair',
 		'heal',
+		'follower',
+		'delivery',
 		'deploy',
 		'store',
 		'gluster/directory-heal.ts',
@@ -116,7 +124,8 @@ const HOMES = {
 		'repair',
 		'discovery',
 		'heal',
-		'deploy/hooks',
+		'delivery',
+		'follower',
 		'store/history',
 		'store/journal',
 		'membership',
@@ -195,8 +204,16 @@ const UNITS = [
 	),
 ].map(pattern => ({pattern, layer: findLayer(pattern)}));
 
+/** These folders get the store's changes from `store/watch/`, and know nothing of its protocol. */
+const STORE_CONSUMERS = ['delivery', 'grants', 'follower'];
+const STORE_INTERNALS = ['store/lease', 'store/mirror', 'store/journal'];
+
+const mayImport = (importer, unit) =>
+	!STORE_CONSUMERS.some(folder => isWithin(importer, folder)) ||
+	!STORE_INTERNALS.some(folder => isWithin(unit, folder));
+
 const buildImportRule = ({pattern, layer}) => {
-	const lower = UNITS.filter(unit => unit.layer >= layer).map(unit =>
+	const lower = UNITS.filter(unit => unit.layer >= layer && mayImport(pattern, unit.pattern)).map(unit =>
 		posix.relative(posix.dirname(pattern), unit.pattern).replace(/^(?!\.)/, './'),
 	);
 	const packages = Object.keys(HOMES).filter(name => HOMES[name].some(home => isWithin(pattern, home)));
@@ -205,7 +222,7 @@ const buildImportRule = ({pattern, layer}) => {
 		: importsOnly(
 				`src/${pattern}`,
 				[...lower, 'node:**', 'node:*/*', 'debug', ...packages],
-				`src/${LAYERS[layer]} imports only what is below it in LAYERS, and the packages that HOMES gives it.`,
+				`src/${LAYERS[layer]} imports only what is below it in LAYERS, and the packages that HOMES gives it. See also STORE_INTERNALS.`,
 			);
 };
 

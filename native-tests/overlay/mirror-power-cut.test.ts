@@ -5,7 +5,7 @@ import {FILESYSTEM, ScratchMirror, until} from '../../test/support/scratch-mirro
 import {nativeTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/lab/run-command.ts';
 
-/** More files than the follower syncs individually in a new directory. */
+/** More files than the updater syncs individually in a new directory. */
 const NAMES = Array.from({length: 80}, (_, n) => `d${n % 4}/f${n}`);
 /** Without `auto_da_alloc`, ext4 does not flush a renamed file's content implicitly. */
 const MOUNT = 'mount -o loop,commit=300,noauto_da_alloc "$1" "$2"';
@@ -30,13 +30,13 @@ nativeTest(['root'], 'after a power cut each mirrored file has its old or its ne
 	for (const name of NAMES) replace(name, 1);
 	await shell(`truncate -s 64M "$1"; mkfs.ext4 -q "$1"; mkdir "$2"; ${MOUNT}`);
 	try {
-		const follower = mirror.follower({onProblem: () => undefined});
-		follower.follow({path: mirror.tree}, FILESYSTEM);
-		await until('the first scan', () => follower.isComplete);
+		const updater = mirror.updater({onProblem: () => undefined});
+		updater.follow({path: mirror.tree}, FILESYSTEM);
+		await until('the first scan', () => updater.isComplete);
 		for (const name of NAMES.slice(0, 20)) replace(name, 22);
-		await until('the changes', () => follower.isComplete);
+		await until('the changes', () => updater.isComplete);
 		await runOrThrow([], ['python3', '-c', CUT, mirror.directory]);
-		await follower.stop();
+		await updater.stop();
 		// Mounts a copy of the image, because another test's new namespace may pin the old loop device.
 		await shell(`umount --lazy "$2"; cp --sparse=always "$1" "$1.copy"; mv "$1.copy" "$1"; ${MOUNT}`);
 		const torn = NAMES.map(name => [name, mirror.read(name)] as const).filter(

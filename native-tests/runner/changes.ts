@@ -30,10 +30,12 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 		'security/ cluster/single-server cluster/frozen-node cluster/status-page cluster/locks daemon/metrics membership/odd-members',
 	'src/cluster/identity/': 'membership/cloned-server membership/new-addresses membership/emptied-glusterd',
 	'src/daemon/': 'daemon/ cluster/restart commands/hekafs-up commands/mount-helper membership/upgrade',
+	'src/delivery/': 'daemon/hooks cluster/hooks cluster/apply grants/',
 	'src/deploy/': 'daemon/hooks daemon/validator daemon/apply cluster/apply cluster/hooks',
 	'src/deploy/plan/':
 		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history cluster/apply cluster/undo cluster/backup grants/secrets',
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
+	'src/follower/': 'grants/',
 	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
 	'src/gluster/':
 		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost- membership/mixed-versions membership/old-epochs',
@@ -69,7 +71,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 		'daemon/history daemon/undo cluster/undo repair/purge repair/reverted-write migrate/ grants/secrets',
 	'src/store/lease/': `${READS} checker/`,
 	'src/store/batch/': 'cluster/request-budgets',
-	'src/store/mirror/': `${READS} cluster/no-quorum cluster/own-writes cluster/quota overlay/mirror fuse/hung-follower membership/new-node`,
+	'src/store/mirror/': `${READS} cluster/no-quorum cluster/own-writes cluster/quota overlay/mirror fuse/hung-updater membership/new-node`,
 	'src/store/transaction/': 'daemon/apply cluster/apply cluster/quota crash/commit',
 	'src/system/': `${CALLS} gluster/ daemon/lifecycle daemon/validator cluster/hung-mount`,
 	'bench/': 'commands/bench',

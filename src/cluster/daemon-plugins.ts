@@ -1,12 +1,12 @@
 /** Connects validators and hooks to the daemon's private mount, mirror and overlay. */
-import {type HookSource} from '../deploy/hooks/hook-service.ts';
-import {Plugins, type PluginsOptions} from '../deploy/plugin-service.ts';
+import {type HookSource} from '../delivery/hooks/hook-service.ts';
+import {Plugins, type PluginsOptions} from '../delivery/plugin-service.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {recordRejectedWrite} from '../overlay/validation/rejection-record.ts';
-import {DirectoryReader, type ProvedMirror, ProvedTree} from '../store/mirror/tree-reader.ts';
+import {DirectoryReader, type ProvedMirror, ProvedTree} from '../store/tree/reader.ts';
 import {type BarrierWatcher} from '../store/transaction/barrier-watcher.ts';
 
 /** The settings of hekafsd that concern plugins. */

@@ -8,7 +8,7 @@ import {runDiagnosticCommand} from '../system/subprocess/command.ts';
 import {LOOKUP_TIMEOUT_MS} from '../system/util/accounts.ts';
 import {type PeerClient} from './api/peer-client.ts';
 import {type Service} from './api/routes.ts';
-import {NO_FOLLOWERS} from './hook-reports.ts';
+import {NO_FOLLOWERS} from '../delivery/rollout/hook-reports.ts';
 
 const STATUS_TIMEOUT_MS = 1000;
 /** A missing name takes two lookups. */

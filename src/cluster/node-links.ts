@@ -1,6 +1,6 @@
 /** Tests the connections that keep this node in the cluster, before and after a hook that may change the firewall. */
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
-import {type NodeLinks} from '../deploy/hooks/hook-turn.ts';
+import {type NodeLinks} from '../delivery/rollout/hook-turn.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {describeCauses, HekafsError} from '../system/errors.ts';

@@ -17,7 +17,7 @@ import {assembleRepair, type RepairParts} from '../repair/assemble.ts';
 import {Store} from '../store/assemble.ts';
 import {getRetiredDirectory, getMirrorDirectory} from '../store/directories.ts';
 import {type JournalRecord} from '../store/journal/format.ts';
-import {DirectoryReader} from '../store/mirror/tree-reader.ts';
+import {DirectoryReader} from '../store/tree/reader.ts';
 import {Errno} from '../system/posix/errno.ts';
 import {GlusterPorts} from '../heal/gluster-ports.ts';
 import {type LockCheckStore} from '../heal/reconfigure/lock-check.ts';
@@ -134,6 +134,12 @@ export class Components {
 			settings,
 			node,
 			discovery,
+			members: {
+				listOthers: () =>
+					[...new Set(keys.keyring.validKeys.map(key => key.node))].filter(uuid => uuid !== self),
+				isDown: peer => discovery.members().some(({uuid, answers}) => uuid === peer && answers === false),
+				getDigest: () => keys.keyring.digest,
+			},
 			batches: createBatches(node, client),
 			sendQuiesce: async (peer, request, timeoutMs) =>
 				client.sendOnce(peer, '/v1/peer/quiesce', request, timeoutMs),

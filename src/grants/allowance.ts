@@ -1,6 +1,6 @@
 /** Limits the rate at which the holders of one grant can cause work on a member. */
 import {type Clock, sleep} from '../system/util/wait.ts';
-import {DisclosedError} from './grant.ts';
+import {DisclosedError} from '../system/errors.ts';
 
 /** A request that would wait longer is refused. */
 const MAX_DELAY_MS = 5000;

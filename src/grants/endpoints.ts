@@ -1,11 +1,6 @@
 /** The endpoints that the key of a grant can reach. The gateway serves no others. */
 import * as z from 'zod';
-import {
-	followerReportSchema,
-	hookResultsSchemas,
-	pathSchema,
-	turnSchema,
-} from '../cluster/api/hook-protocol.ts';
+import {FOLLOWER_REQUESTS} from '../delivery/rollout/endpoints.ts';
 import {type Access, type Grant} from './grant.ts';
 
 /** A POST. */
@@ -28,9 +23,6 @@ export interface GrantEndpoint {
 	readonly cost?: number;
 }
 
-/** See `identifyFollower`. */
-const instanceSchema = z.string().max(64);
-
 export const GRANT_ENDPOINTS = {
 	/** The first request of every connection. Streams a `SessionUpdate` per line, at once and after each change. */
 	'/v1/grant/session': {access: 'inspect', kind: 'stream', request: z.object({}), cost: 5},
@@ -38,29 +30,18 @@ export const GRANT_ENDPOINTS = {
 	'/v1/grant/follow': {
 		access: 'read',
 		kind: 'stream',
-		request: z.object({instance: instanceSchema.optional(), release: z.string().max(64).nullable()}),
+		request: FOLLOWER_REQUESTS.follow,
 	},
 	/** A follower's state, and its answers to the questions of its stream. */
 	'/v1/grant/report': {
 		access: 'read',
-		request: followerReportSchema.extend({
-			instance: instanceSchema,
-			answers: z.array(z.object({id: z.string(), answer: hookResultsSchemas.reply})),
-		}),
+		request: FOLLOWER_REQUESTS.report,
 		maxBodyBytes: 64 * 1024,
 	},
 	/** Stores a follower's state in the rollout of a hook, and returns `RelayedTurns`. */
 	'/v1/grant/turn': {
 		access: 'read',
-		request: z.object({
-			instance: instanceSchema,
-			hook: z.string().max(255),
-			patterns: z.array(z.string()).max(64).readonly(),
-			parallel: z.number().min(1).optional(),
-			changes: z.array(pathSchema).readonly().optional(),
-			state: turnSchema.omit({lost: true}).extend({release: z.string().max(64).optional()}),
-			sequence: z.number(),
-		}),
+		request: FOLLOWER_REQUESTS.turn,
 		maxBodyBytes: 6144,
 	},
 	/** Runs a command of hfs_config; see deployer/protocol.ts. Only a grant that may deploy can make changes with it. */

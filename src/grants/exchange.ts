@@ -3,10 +3,9 @@ import {once} from 'node:events';
 import {constants, type ServerHttp2Stream} from 'node:http2';
 import type * as z from 'zod';
 import {decodeJson} from '../membership/decode.ts';
-import {getErrorCode, HekafsError, type HekafsErrorCode} from '../system/errors.ts';
+import {getErrorCode, HekafsError, type HekafsErrorCode, DisclosedError} from '../system/errors.ts';
 import {formatSize} from '../system/util/format.ts';
 import {realClock, Timer} from '../system/util/wait.ts';
-import {DisclosedError} from './grant.ts';
 import {afterParsing, encodeFailure, readChunks, RESULT_OK, RESULT_TRAILER} from './protocol.ts';
 
 const DEFAULT_BODY_BYTES = 16 * 1024;

@@ -11,7 +11,7 @@ import {type GatewayPort} from '../cluster/api/accept-tls.ts';
 import {type GrantContact} from '../cluster/api/grants-protocol.ts';
 import {normalizeAddress} from '../membership/address.ts';
 import {type Credentials} from '../membership/keys/key-store.ts';
-import {describeErrorInline, HekafsError} from '../system/errors.ts';
+import {describeErrorInline, HekafsError, DisclosedError} from '../system/errors.ts';
 import {TaskEvent} from '../system/util/tasks.ts';
 import {escapeControls} from '../system/util/terminal-text.ts';
 import {type Clock, startInterval, type Timer, unrefClock} from '../system/util/wait.ts';
@@ -24,7 +24,7 @@ import {
 	type GrantHandlers,
 } from './endpoints.ts';
 import {discloseError, GatewayExchange, KeyError} from './exchange.ts';
-import {DisclosedError, type Grant, listGranted} from './grant.ts';
+import {type Grant, listGranted} from './grant.ts';
 import {
 	afterParsing,
 	GATEWAY_NAME,

@@ -1,5 +1,5 @@
 /** What a grant permits, and the check that confines a path to it. Pure. */
-import {HekafsError, type HekafsErrorCode, type HekafsErrorOptions} from '../system/errors.ts';
+import {DisclosedError} from '../system/errors.ts';
 import {assumeBytePath, type BytePath, isWithin, pathToBytes} from '../system/util/byte-path.ts';
 
 /** A named key with access to some directories. Its permissions never change. */
@@ -36,13 +36,6 @@ export type Access = keyof typeof ACCESS_LISTS;
 export const listGranted = (grant: Grant, access: Access): readonly BytePath[] => [
 	...new Set(ACCESS_LISTS[access].flatMap(list => grant[list])),
 ];
-
-/** An error whose message and remedy the holder of a grant may see. Of any other error it learns only the code. */
-export class DisclosedError extends HekafsError {
-	constructor(code: HekafsErrorCode, message: string, {remedy}: Pick<HekafsErrorOptions, 'remedy'> = {}) {
-		super(code, message, remedy === undefined ? {} : {remedy});
-	}
-}
 
 const PATH_MAX = 4096;
 

@@ -6,16 +6,16 @@ import pLimit from 'p-limit';
 import * as z from 'zod';
 import {type ReadLog} from '../cluster/api/control-handlers.ts';
 import {decodeJson} from '../membership/decode.ts';
+import {type FollowerContext} from '../delivery/feed/follower-hub.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
-import {shareFairly} from '../store/journal/expired.ts';
-import {type ReadLine} from '../store/journal/log.ts';
-import {whenReadable} from '../store/journal/ports.ts';
+import {shareFairly} from '../system/util/fair-share.ts';
+import {type ReadLine} from '../store/audit.ts';
+import {whenReadable} from '../store/availability.ts';
 import {type BackingCalls, confirmMissing} from '../system/backing/backing.ts';
 import {times} from '../system/times.ts';
 import {GRANT_PREFIX} from '../system/util/accounts.ts';
 import {assumeBytePath, type BytePath, splitNames} from '../system/util/byte-path.ts';
 import {type Task, type TaskRunner} from '../system/util/tasks.ts';
-import {type GrantContext} from './endpoints.ts';
 
 const DIRECTORY = '.hekafs/reads';
 /** A larger file is reduced to half of this size. */
@@ -37,7 +37,7 @@ const entrySchema = z.object({
 });
 type StoredRead = z.output<typeof entrySchema>;
 
-type FollowerRead = Pick<GrantContext, 'grant' | 'machine'> & {readonly timeMs: number};
+type FollowerRead = Pick<FollowerContext, 'grant' | 'machine'> & {readonly timeMs: number};
 
 /** The line break comes first, so that an append that was cut short damages no other entry. */
 const encodeEntry = (entry: StoredRead): string => `\n${JSON.stringify(entry)}`;
@@ -111,7 +111,7 @@ export class PrivateReads implements ReadLog {
 	 * Stores an entry for a follower, unless it has one from the last day. A full disk must not keep a service from its
 	 * files, so a failed write is repeated in the background. Never rejects.
 	 */
-	async addFollower({grant, machine}: Pick<GrantContext, 'grant' | 'machine'>): Promise<void> {
+	async addFollower({grant, machine}: Pick<FollowerContext, 'grant' | 'machine'>): Promise<void> {
 		const read = {grant, machine, timeMs: Date.now()};
 		if (this.#chooseAuthor(read) === undefined) return;
 		const waiting = this.#pending.getOrInsertComputed(grant.id, () => new Map());

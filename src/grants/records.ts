@@ -6,7 +6,8 @@ import * as z from 'zod';
 import {grantSpecSchema} from '../cluster/api/grants-protocol.ts';
 import {formatSchema, nodeUuidSchema, type Parsed, timeSchema, UNKNOWN_FORMAT} from '../membership/schema.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {displayPath, type GrantLine} from '../store/journal/log.ts';
+import {type GrantLine} from '../store/audit.ts';
+import {displayPath} from '../system/util/display-path.ts';
 import {isWithin} from '../system/util/byte-path.ts';
 import {type Grant, isNormalPath} from './grant.ts';
 

@@ -5,7 +5,7 @@ import {type ControlContext, type ControlResult} from '../cluster/api/control.ts
 import {type GrantContact, type GrantRow} from '../cluster/api/grants-protocol.ts';
 import {type Service} from '../cluster/api/routes.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {displayPath} from '../store/journal/log.ts';
+import {displayPath} from '../system/util/display-path.ts';
 import {HekafsError} from '../system/errors.ts';
 import {TaskEvent} from '../system/util/tasks.ts';
 import {type Credential, formatGrantToken, type GrantToken} from './credential.ts';

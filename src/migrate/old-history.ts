@@ -16,7 +16,7 @@ import {
 	toDataName,
 	toHistoryPath,
 } from '../store/history/store.ts';
-import {readJournals} from '../store/journal/follower.ts';
+import {readJournals} from '../store/journal/tailer.ts';
 import {ANNOUNCEMENT_VALID_MS, METADATA_DIRECTORY, WRITERS_NAME} from '../store/lease/protocol.ts';
 import {type BackingCalls, confirmMissing} from '../system/backing/backing.ts';
 import {S_IFDIR, S_IFMT, type StatxSummary} from '../system/posix/statx.ts';

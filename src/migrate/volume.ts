@@ -4,7 +4,7 @@ import {formatLineageId} from '../membership/server-set.ts';
 import {HISTORY_LOCK_PATH, type History} from '../store/history/history.ts';
 import {HISTORY_MIN_FREE_BYTES, historyNoSpaceError, readFreeBytes} from '../store/history/space.ts';
 import {createHistoryDirectory} from '../store/history/store.ts';
-import {isRetryable} from '../store/journal/ports.ts';
+import {isRetryable} from '../store/availability.ts';
 import {asMutation, mayWrite} from '../store/node.ts';
 import {type Backing, bindBackingCalls} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';

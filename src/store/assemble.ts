@@ -14,6 +14,7 @@ import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quies
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
 import {bindWritersDirectory, type WritersBinder} from './lease/writers-directory.ts';
+import {type KeyedMembers} from './members.ts';
 import {type Batches} from './mirror/batches.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
 import {Mirror, type ClusterNode, type MirrorOptions, type MirrorOverlay} from './mirror/mirror.ts';
@@ -23,7 +24,7 @@ import {readFreeBytes} from './history/space.ts';
 import {Journal, type JournalOptions} from './journal/journal.ts';
 import {JournalCounter} from './journal/journal-counter.ts';
 import {hasServer, formatLineageId} from '../membership/server-set.ts';
-import {type ProvedMirror} from './mirror/tree-reader.ts';
+import {type ProvedMirror} from './tree/reader.ts';
 import {BarrierWatcher} from './transaction/barrier-watcher.ts';
 import {Transactions, type TransactionsOptions} from './transaction/transactions.ts';
 
@@ -61,6 +62,7 @@ export interface StoreOptions
 		members(): readonly Member[];
 		pollAll(): Promise<unknown>;
 	};
+	readonly members: KeyedMembers;
 	readonly batches: Batches;
 	readonly sendQuiesce: QuiescerOptions['send'];
 }

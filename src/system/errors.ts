@@ -108,6 +108,13 @@ export class PortInUseError extends HekafsError {
 	}
 }
 
+/** An error whose message and remedy the holder of a grant may see. Of any other error it learns only the code. */
+export class DisclosedError extends HekafsError {
+	constructor(code: HekafsErrorCode, message: string, {remedy}: Pick<HekafsErrorOptions, 'remedy'> = {}) {
+		super(code, message, remedy === undefined ? {} : {remedy});
+	}
+}
+
 /** Returns an error's HekaFS code, if it has one. Also works on objects that crossed a thread or HTTP boundary. */
 export const getErrorCode = (error: unknown): HekafsErrorCode | undefined => {
 	if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;

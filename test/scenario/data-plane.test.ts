@@ -103,7 +103,7 @@ const FOUND_BY: Record<keyof typeof STORE_BUGS, readonly [string, number | reado
 	'an announcement sets no new version': ['P12', 1],
 	'a writer withdraws before its records are in the journal': ['P12', 6],
 	'the proof does not read the journals': ['P12', 2],
-	'a follower does not poll the journal of a periodic writer': ['a record is late', PERIODIC_WRITER],
+	'a node does not poll the journal of a periodic writer': ['a record is late', PERIODIC_WRITER],
 	"a dead writer's announcement is removed without a scan stamp": ['P12', [{...DEAD_WRITER, atMs: 2000}]],
 	'only a proof reads the scan stamp': ['P4', [{...DEAD_WRITER, atMs: ACTIVE_MS - 1000}]],
 	'requests do not wait at a barrier': ['P19: a read', [{...STALLED_COMMIT, step: 'commit:placed-one'}]],

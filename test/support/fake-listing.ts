@@ -1,5 +1,5 @@
 /** Builds the listings of a `TreeAccess`. */
-import {type TreeListing} from '../../src/store/mirror/tree-reader.ts';
+import {type TreeListing} from '../../src/store/tree/reader.ts';
 import {S_IFDIR, S_IFREG, STATX, STATX_SIZE} from '../../src/system/posix/statx.ts';
 import {assumeBytePath} from '../../src/system/util/byte-path.ts';
 

@@ -53,7 +53,7 @@ export const STORE_BUGS = {
 	'the proof does not read the journals': ({journal}) => {
 		journal.readToEnd = async () => Promise.resolve();
 	},
-	'a follower does not poll the journal of a periodic writer': readOnlyAfterTouch,
+	'a node does not poll the journal of a periodic writer': readOnlyAfterTouch,
 	"a dead writer's announcement is removed without a scan stamp": store =>
 		overrideWriters(store, 'lease', writers => ({setNewVersion: async () => writers.setNewVersion(false)})),
 	'only a proof reads the scan stamp': ({leases}) =>

@@ -7,7 +7,7 @@ import {type ExecutionContext} from 'ava';
 import {Batches} from '../../src/store/mirror/batches.ts';
 import {readBatch} from '../../src/store/mirror/read-batch.ts';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../src/store/mirror/dirty-queue.ts';
-import {MirrorFollower, type MirrorFollowerOptions} from '../../src/store/mirror/follower.ts';
+import {MirrorUpdater, type MirrorUpdaterOptions} from '../../src/store/mirror/updater.ts';
 import {PathIndex} from '../../src/store/mirror/path-index.ts';
 import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {getIno, getSize, MIRROR_FORMAT, MIRROR_TREE_NAME} from '../../src/store/mirror/record.ts';
@@ -48,7 +48,7 @@ export class ScratchMirror {
 
 	constructor(t: ExecutionContext) {
 		const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-copy-'));
-		// A stopped follower may still be removing its temporary file.
+		// A stopped updater may still be removing its temporary file.
 		t.teardown(async () => fs.promises.rm(scratch, {recursive: true, force: true, maxRetries: 5}));
 		this.#t = t;
 		this.tree = join(scratch, 'mount');
@@ -95,9 +95,9 @@ export class ScratchMirror {
 		);
 	}
 
-	/** Creates a follower that is stopped when the test ends. */
-	follower(options: Partial<MirrorFollowerOptions> = {}): MirrorFollower {
-		const follower = new MirrorFollower({
+	/** Creates a updater that is stopped when the test ends. */
+	updater(options: Partial<MirrorUpdaterOptions> = {}): MirrorUpdater {
+		const updater = new MirrorUpdater({
 			tasks: this.tasks,
 			directory: this.directory,
 			quota: new TreeQuota(),
@@ -107,8 +107,8 @@ export class ScratchMirror {
 			onProblem: problem => this.#t.fail(problem),
 			...options,
 		});
-		this.#t.teardown(async () => follower.stop());
-		return follower;
+		this.#t.teardown(async () => updater.stop());
+		return updater;
 	}
 
 	/** Runs `use` on a new scan, or scans the whole tree. */

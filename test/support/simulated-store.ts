@@ -7,7 +7,7 @@ import {createGateBuffer, Gate} from '../../src/membership/gate.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {createRingBuffer, JournalRing} from '../../src/overlay/tables/journal-ring.ts';
 import {Journal} from '../../src/store/journal/journal.ts';
-import {isRetryable} from '../../src/store/journal/ports.ts';
+import {isRetryable} from '../../src/store/availability.ts';
 import {AnnouncementTable, createAnnouncementBuffer} from '../../src/store/lease/announcement-table.ts';
 import {Leases} from '../../src/store/lease/leases.ts';
 import {Quiescer} from '../../src/store/lease/quiesce.ts';

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import {dirname, join} from 'node:path';
 import pLimit from 'p-limit';
-import {toScannedFile} from '../../src/store/backup/scan.ts';
+import {toScannedFile} from '../../src/store/tree/scan.ts';
 import {type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
 import {normalizeStatx} from '../../src/store/mirror/record.ts';
 import {TRANSACTIONS} from '../../src/store/transaction/directory.ts';

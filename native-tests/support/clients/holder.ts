@@ -13,7 +13,7 @@ import {GrantClient} from '../../../src/grants/client.ts';
 import {loadCredential} from '../../../src/grants/credential.ts';
 import {type MemberMessage} from '../../../src/grants/deployer/protocol.ts';
 import {type GrantPath} from '../../../src/grants/endpoints.ts';
-import {type FeedHeader} from '../../../src/grants/follow-protocol.ts';
+import {type FeedHeader} from '../../../src/delivery/feed/protocol.ts';
 import {type BatchEntry, decodeItems} from '../../../src/store/batch/format.ts';
 import {getSystemCode} from '../../../src/system/posix/errno.ts';
 import {O} from '../../../src/system/posix/files.ts';

@@ -1,12 +1,12 @@
 /** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
 import {type Recipients} from '../../store/backup/archive.ts';
 import {type BackupTarget, checkTarget, createBackup, type WrittenBackup} from '../../store/backup/create.ts';
-import {quotePath, readDirectory, readMirror, readTree} from '../../store/backup/read-tree.ts';
-import {DirectoryReader, ProvedTree} from '../../store/mirror/tree-reader.ts';
+import {quotePath, readDirectory, readMirror, readTree} from '../../store/tree/read-tree.ts';
+import {DirectoryReader, ProvedTree} from '../../store/tree/reader.ts';
 import {bypassPool} from '../../system/posix/libc.ts';
 import {describeErrorInline, EXIT, type ExitCode, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type TreeSnapshot} from '../../store/lease/snapshots.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {parsePath, parseSeconds} from '../../daemon/settings/config-values.ts';

@@ -5,9 +5,9 @@ import {type Proposal, listRequestedChanges, requireUnreserved} from '../../depl
 import {XATTR_BUDGET_BYTES} from '../../gluster/xattr-budget.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {readXattrsOf} from '../../store/backup/copy-entry.ts';
-import {quotePath} from '../../store/backup/read-tree.ts';
-import {fullPath} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {quotePath} from '../../store/tree/read-tree.ts';
+import {fullPath} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {compileExclusions} from '../../store/transaction/exclusions.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {limitXattrs} from '../../store/transaction/stage.ts';

@@ -2,15 +2,15 @@
 import {type Command} from 'commander';
 import {type ControlBody} from '../../cluster/api/control-endpoints.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
-import {type HookReport} from '../../cluster/hook-reports.ts';
+import {type HookReport} from '../../delivery/rollout/hook-reports.ts';
 import {type ApplyTarget} from '../../deploy/plan/apply-plan.ts';
 import {chooseOwnerFor, requirePermitted} from '../../grants/deployer/permissions.ts';
 import {hidePrivateKey} from '../../deploy/plan/private-keys.ts';
 import {type Proposal} from '../../deploy/plan/proposal.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {METADATA_DIRECTORY, scanTree} from '../../store/backup/scan.ts';
+import {METADATA_DIRECTORY, scanTree} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type TransactionOutcome} from '../../store/transaction/transactions.ts';
 import {EXIT, type ExitCode, HekafsError, describeCauses} from '../../system/errors.ts';
 import {type BytePath, isWithin} from '../../system/util/byte-path.ts';

@@ -12,7 +12,7 @@ import {readPresentFile} from '../../deploy/plan/present-file.ts';
 import {type Proposal, readEntryContent} from '../../deploy/plan/proposal.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
-import {displayPath, escapePath} from '../../store/journal/log.ts';
+import {displayPath, escapePath} from '../../system/util/display-path.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {escapeContent} from '../../system/util/terminal-text.ts';

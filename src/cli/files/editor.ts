@@ -7,7 +7,7 @@ import {dirname, resolve} from 'node:path';
 import {isDeepStrictEqual} from 'node:util';
 import * as z from 'zod';
 import {type Draft, type EncodedDraft, LINE_MAX_BYTES} from '../../grants/deployer/protocol.ts';
-import {fullPath} from '../../store/backup/scan.ts';
+import {fullPath} from '../../store/tree/scan.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {assumeBytePath, type BytePath, listAncestors} from '../../system/util/byte-path.ts';
 import {formatSize} from '../../system/util/format.ts';

@@ -11,7 +11,7 @@ import {type Credential, loadCredential} from '../../grants/credential.ts';
 import {type CommandRequest, type MemberMessage, type MemberRequest} from '../../grants/deployer/protocol.ts';
 import {encodeFile, encodeTree, type HolderEntry} from '../../grants/deployer/source.ts';
 import {isGranted} from '../../grants/grant.ts';
-import {fullPath} from '../../store/backup/scan.ts';
+import {fullPath} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {type ExitCode, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {getBaseName} from '../../system/util/byte-path.ts';

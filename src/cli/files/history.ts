@@ -11,7 +11,7 @@ import {type Access} from '../../grants/grant.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {O} from '../../system/posix/files.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {renderRows} from '../../system/util/text-table.ts';

@@ -1,7 +1,7 @@
 /** The rule for every command that gives a file's content to the holder of a grant. */
 import {findPrivateFiles, readPresentFile} from '../../deploy/plan/present-file.ts';
 import {isGranted} from '../../grants/grant.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';

@@ -6,7 +6,7 @@ import {type TransactionNote} from '../../store/journal/format.ts';
 import {type ExitCode} from '../../system/errors.ts';
 import {toJsonText} from '../../cluster/api/responses.ts';
 import {type ControlRequest} from '../../cluster/api/control-endpoints.ts';
-import {displayPath, escapePath} from '../../store/journal/log.ts';
+import {displayPath, escapePath} from '../../system/util/display-path.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';

@@ -3,7 +3,7 @@ import path from 'node:path';
 import {requireNoExposure} from '../../deploy/plan/exposure.ts';
 import {type Proposal, requireNothingInTheWay} from '../../deploy/plan/proposal.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {scanTree} from '../../store/backup/scan.ts';
+import {scanTree} from '../../store/tree/scan.ts';
 import {detectCompression, ENCRYPTED_EXTENSION} from '../../store/backup/archive.ts';
 import {type RestoreAction, planRestore, type RestorePlan} from '../../store/backup/restore-plan.ts';
 import {addDigests, mayBeSame, extractSafely} from '../../store/backup/restore.ts';

@@ -3,7 +3,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {runControl} from '../../cluster/api/control-client.ts';
 import {type TreeSnapshot, type SnapshotCheck, type SnapshotRequest} from '../../store/lease/snapshots.ts';
 import {compileCoverage, type MirrorCoverage} from '../../store/lease/coverage.ts';
-import {DirectoryReader, ProvedTree, type TreeAccess} from '../../store/mirror/tree-reader.ts';
+import {DirectoryReader, ProvedTree, type TreeAccess} from '../../store/tree/reader.ts';
 import {bypassPool} from '../../system/posix/libc.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type CommandContext, fetchLines} from '../context.ts';

@@ -1,5 +1,5 @@
 /** Formats the followers for `hfs_config status`. */
-import {type ListedFollower} from '../../cluster/api/hook-protocol.ts';
+import {type ListedFollower} from '../../delivery/rollout/protocol.ts';
 import {formatAge} from '../../system/util/format-age.ts';
 import {renderRows} from '../../system/util/text-table.ts';
 import {type Paint} from '../terminal.ts';

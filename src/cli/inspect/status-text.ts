@@ -1,5 +1,5 @@
 /** Formats the status report for `hfs_config status`: a summary, a table of nodes, and the open problems. */
-import {type ListedFollower} from '../../cluster/api/hook-protocol.ts';
+import {type ListedFollower} from '../../delivery/rollout/protocol.ts';
 import {buildNodeRows, summarizeStatus} from '../../cluster/api/page/summary.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
 import {type NodeHooks, type StatusReport} from '../../membership/report.ts';

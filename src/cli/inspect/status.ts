@@ -25,7 +25,7 @@ import {
 	runQuery,
 } from '../context.ts';
 import {findStopObstacles} from './ok-to-stop.ts';
-import {type ListedFollower} from '../../cluster/api/hook-protocol.ts';
+import {type ListedFollower} from '../../delivery/rollout/protocol.ts';
 import {pathToBytes} from '../../system/util/byte-path.ts';
 import {createNodeNamer} from '../find-node.ts';
 import {formatFollowers} from './followers-text.ts';

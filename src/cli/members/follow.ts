@@ -56,7 +56,7 @@ export const registerFollow: RegisterCommand = (program, context) => {
 					log,
 				};
 				// Loaded late, so that the other commands start without HTTP/2.
-				const {runFollower} = await import('../../grants/follow/run-follower.ts');
+				const {runFollower} = await import('../../follower/run-follower.ts');
 				const release = await runFollower(options, context.signal);
 				if (once) printResult(context, {release}, `${release!}\n`);
 				return EXIT.ok;

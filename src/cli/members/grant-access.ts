@@ -2,7 +2,7 @@
 import {lstatSync, readdirSync, readlinkSync, realpathSync, type BigIntStats} from 'node:fs';
 import {posix} from 'node:path';
 import {type GrantRow} from '../../cluster/api/grants-protocol.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {assumeBytePath, type BytePath, isWithin, splitNames} from '../../system/util/byte-path.ts';

@@ -9,8 +9,8 @@ import {
 } from '../../cluster/api/grants-protocol.ts';
 import {formatCredential, parseGrantToken} from '../../grants/credential.ts';
 import {type Grant} from '../../grants/grant.ts';
-import {fullPath} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {fullPath} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {EXIT, HekafsError} from '../../system/errors.ts';
 import {lookUpAccount} from '../../system/util/accounts.ts';
 import {type BytePath, listAncestors, toBytePath} from '../../system/util/byte-path.ts';

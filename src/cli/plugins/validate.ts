@@ -8,7 +8,7 @@ import {sanitizeText} from '../../membership/decode.ts';
 import {listEnclosingDirectories} from '../../deploy/validators/tree-copy.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {confineArgument} from '../../grants/deployer/requests.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';

@@ -3,7 +3,7 @@ import {statSync} from 'node:fs';
 import {Option} from 'commander';
 import {type ArchiveSource, detectCompression, ENCRYPTED_EXTENSION} from '../../store/backup/archive.ts';
 import {extractSafely} from '../../store/backup/restore.ts';
-import {scanTree} from '../../store/backup/scan.ts';
+import {scanTree} from '../../store/tree/scan.ts';
 import {quoteWord} from '../../system/util/quote-word.ts';
 import {EXIT, type ExitCode, HekafsError} from '../../system/errors.ts';
 import {

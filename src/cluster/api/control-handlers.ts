@@ -23,11 +23,11 @@ import {
 	logLineToJson,
 	type LogLine,
 	type LogQuery,
-	type ReadLine,
 	mergeLines,
-	escapePath,
 	createTransactionFilter,
 } from '../../store/journal/log.ts';
+import {type ReadLine} from '../../store/audit.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type Member} from '../../membership/report.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';
 import {type PurgeRequest, Purger} from '../../repair/purge/purge.ts';
@@ -43,7 +43,7 @@ import {type RepairSchedule} from '../../repair/split-brain/repair-schedule.ts';
 import {type Scrubber} from '../../repair/scrub/scrubber.ts';
 import {type ControlContext, type ControlResult, type PlanView, toAsciiJson} from './control.ts';
 import {HistoryQueries} from './history-queries.ts';
-import {isRetryable} from '../../store/journal/ports.ts';
+import {isRetryable} from '../../store/availability.ts';
 import {times} from '../../system/times.ts';
 import {realClock, sleep} from '../../system/util/wait.ts';
 import {type Service} from './routes.ts';

@@ -25,7 +25,7 @@ import {
 } from '../../store/history/wall-time.ts';
 import {getContentSize} from '../../store/history/timelines.ts';
 import {type Journal} from '../../store/journal/journal.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {S_IFDIR} from '../../system/posix/statx.ts';
 import {GRANT_UID} from '../../system/util/accounts.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';

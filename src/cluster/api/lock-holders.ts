@@ -1,7 +1,7 @@
 /** The daemon's side of `hfs_config locks`: describes this node's file locks, and collects the locks of all nodes. */
 import * as z from 'zod';
 import {HekafsError, describeErrorInline} from '../../system/errors.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {decodeJson} from '../../membership/decode.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type LocalLock} from '../../overlay/locks/list-locks.ts';

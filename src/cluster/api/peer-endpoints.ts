@@ -29,14 +29,8 @@ import {BATCH_PATH_BYTES, BATCH_PATHS} from '../../store/mirror/batches.ts';
 import {accountsReplySchema, accountsRequestSchema} from './accounts-protocol.ts';
 import {type PathsOfKind, type PeerEndpoint, type ReplyOf, type RequestOf} from './endpoint.ts';
 import {contactsSchema} from './grants-protocol.ts';
-import {
-	followerListSchema,
-	followerQuestionSchema,
-	hookResultsSchemas,
-	reasonSchema,
-	turnRecordsSchema,
-	turnSchema,
-} from './hook-protocol.ts';
+import {DELIVERY_ENDPOINTS} from '../../delivery/rollout/endpoints.ts';
+import {reasonSchema} from '../../delivery/rollout/protocol.ts';
 import {locksRequestSchema, nodeLocksSchema} from './lock-holders.ts';
 import {
 	identifyReplySchema,
@@ -175,40 +169,7 @@ export const PEER_ENDPOINTS = {
 		request: locksRequestSchema,
 		reply: nodeLocksSchema,
 	},
-	/** The results of the hooks that a transaction has triggered on this node. */
-	'/v1/peer/hook-results': {handler: 'deployments.getHookResults', ...hookResultsSchemas},
-	/** The results of this node's hooks for the content that `path` has at the first request with this `id`. */
-	'/v1/peer/hook-state': {handler: 'deployments.getHookState', ...hookResultsSchemas},
-	/** Runs a hook at the first request with this `id`, and reports its result. */
-	'/v1/peer/run-hook': {
-		handler: 'deployments.runHook',
-		request: z.object({id: z.string(), run: z.object({hook: z.string(), isForced: z.boolean()})}),
-		reply: hookResultsSchemas.reply,
-	},
-	/** This node's `TurnState` for a hook. With `claim`, the sender is about to run it. */
-	'/v1/peer/hook-turn': {
-		handler: 'deployments.getHookTurn',
-		request: z.object({hook: z.string(), claim: turnSchema.optional()}),
-		reply: z.object({state: turnSchema.nullable()}),
-	},
-	/** Lists this node's followers. With a question, only those that it concerns, each with its answer so far. */
-	'/v1/peer/followers': {
-		handler: 'followers.listOwn',
-		request: z.object({question: followerQuestionSchema.optional()}),
-		reply: z.object({followers: followerListSchema}),
-	},
-	/** Stores the `TurnState`s of the sender's followers, and returns this node's own for the same hooks. */
-	'/v1/peer/follower-turns': {
-		handler: 'followers.exchangeTurns',
-		request: turnRecordsSchema,
-		reply: turnRecordsSchema,
-		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: PEER_MAX_BODY_BYTES},
-	},
-	/** The sender has journaled a change in the directory of a grant. */
-	'/v1/peer/granted-change': {
-		handler: 'followers.readJournals',
-		reply: z.object({hasFollowers: z.boolean()}),
-	},
+	...DELIVERY_ENDPOINTS,
 	/** The IDs of user and group names on this node. Version 0.5.0 lacks this. */
 	'/v1/peer/accounts': {
 		handler: 'memberQueries.lookUpAccounts',
@@ -263,4 +224,4 @@ export type PeerTable = typeof PEER_ENDPOINTS;
 export type DownloadPath = PathsOfKind<PeerTable, 'download'>;
 export type PeerPath = Exclude<keyof PeerTable, DownloadPath>;
 export type PeerBody<P extends keyof PeerTable> = RequestOf<PeerTable[P]>;
-export type PeerReply<P extends PeerPath> = ReplyOf<PeerTable[P]>;
+export type PeerReply<P extends PeerPath> = {[Each in PeerPath]: ReplyOf<PeerTable[Each]>}[P];

@@ -2,7 +2,7 @@
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type MemberLog} from '../api/control-handlers.ts';
 import {type KeyStore} from '../../membership/keys/key-store.ts';
-import {type MemberLine} from '../../store/journal/log.ts';
+import {type MemberLine} from '../../store/audit.ts';
 import {computeFingerprint, type Keyring, type KeyRecord} from '../../membership/keyring.ts';
 
 const toAuditLine = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {

@@ -6,8 +6,8 @@ import {
 	toScannedFile,
 	type TreeScan,
 	unreadableError,
-} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {compileExclusions, type IsExcluded} from '../../store/transaction/exclusions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {errnoName, isErrno, systemError} from '../../system/posix/errno.ts';

@@ -6,9 +6,9 @@ import {
 	fullPath,
 	type ReadableTree,
 	type TreeScan,
-} from '../../store/backup/scan.ts';
+} from '../../store/tree/scan.ts';
 import {LARGEST_SOURCE, requireDirectoryWithin, type SourceLimits} from '../../store/backup/size-limits.ts';
-import {displayPath, escapePath} from '../../store/journal/log.ts';
+import {displayPath, escapePath} from '../../system/util/display-path.ts';
 import {NOTHING_EXCLUDED} from '../../store/transaction/exclusions.ts';
 import {isUnmanaged} from '../../store/transaction/manifest.ts';
 import {HekafsError, describeCauses} from '../../system/errors.ts';

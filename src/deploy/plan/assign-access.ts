@@ -3,8 +3,8 @@
  * that was private gets no further readers without `--widen`.
  */
 import {type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
-import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath, getBaseName, getParentPath} from '../../system/util/byte-path.ts';
 import {formatList} from '../../system/util/format.ts';

@@ -1,8 +1,8 @@
 /** Reads the values of `apply --exclude`, and checks that each has an effect. */
 import {type RestoreAction} from '../../store/backup/restore-plan.ts';
-import {type TreeScan} from '../../store/backup/scan.ts';
+import {type TreeScan} from '../../store/tree/scan.ts';
 import {FRAME_MAX_BYTES} from '../../store/journal/format.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {compileExclusions, type IsExcluded} from '../../store/transaction/exclusions.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {assumeBytePath, type BytePath, joinPath} from '../../system/util/byte-path.ts';

@@ -1,6 +1,6 @@
 /** The guards against a change that shows files to more users. Pure. */
-import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {listAncestors, type BytePath} from '../../system/util/byte-path.ts';
 import {formatList} from '../../system/util/format.ts';

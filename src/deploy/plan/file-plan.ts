@@ -1,7 +1,7 @@
 /** Plans the change of single files, for `hfs_config apply`, `edit` and `validate`. */
 import {createHash} from 'node:crypto';
 import {chmodSync, chownSync, mkdirSync, writeFileSync} from 'node:fs';
-import {fullPath, scanTree, type TreeScan} from '../../store/backup/scan.ts';
+import {fullPath, scanTree, type TreeScan} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {type BytePath, findCommonAncestor, getParentPath} from '../../system/util/byte-path.ts';
 import {type EntryAccess, readAccessRules} from './access-rules.ts';

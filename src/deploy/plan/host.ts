@@ -4,7 +4,7 @@ import {type StatusReport} from '../../membership/report.ts';
 import {type InodeAttributes, type XattrList} from '../../store/history/events.ts';
 import {type InexactPath, type PastTree} from '../../store/history/past-tree.ts';
 import {type ResolvedTime} from '../../store/history/wall-time.ts';
-import {type TreeAccess} from '../../store/mirror/tree-reader.ts';
+import {type TreeAccess} from '../../store/tree/reader.ts';
 import {type HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type PeerValidator} from '../validators/peer-validators.ts';

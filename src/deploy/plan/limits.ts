@@ -1,9 +1,9 @@
 /** Checks a plan against the quota and the limits of the history, before any content is read or committed. */
 import {type HistoryReport, type StatusReport} from '../../membership/report.ts';
 import {getOverdraftLimit, type TreeSize} from '../../membership/space.ts';
-import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
 import {LARGEST_SOURCE, type SourceLimits} from '../../store/backup/size-limits.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {describeUndoRisk} from './past-losses.ts';
 import {type Proposal} from './proposal.ts';

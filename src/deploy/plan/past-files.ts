@@ -2,11 +2,11 @@
 import * as fs from 'node:fs';
 import {type DigestedFile, type DigestedTree} from '../../store/backup/restore-plan.ts';
 import {formatDigest} from '../../store/backup/restore.ts';
-import {fullPath} from '../../store/backup/scan.ts';
+import {fullPath} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {hasType, type InexactCause, type InexactPath} from '../../store/history/past-tree.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {orThrow} from '../../system/backing/files.ts';
 import {utimensat} from '../../system/posix/attributes.ts';
 import {AT, AT_FDCWD, cstring} from '../../system/posix/libc.ts';

@@ -1,7 +1,7 @@
 /** Finds what a restore from the history would lose, and excludes the contents that exist nowhere else. Pure. */
 import {type DigestedTree, planRestore} from '../../store/backup/restore-plan.ts';
 import {EVENT_COST_BYTES, LARGE_LOSS_BYTES} from '../../store/history/retention.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {formatSize} from '../../system/util/format.ts';
 import {describeInexactPath, type Inexactness, type PastFiles} from './past-files.ts';

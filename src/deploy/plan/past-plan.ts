@@ -6,10 +6,10 @@ import {
 	type RestoreAction,
 } from '../../store/backup/restore-plan.ts';
 import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
-import {scanTree, type TreeScan} from '../../store/backup/scan.ts';
+import {scanTree, type TreeScan} from '../../store/tree/scan.ts';
 import {SCRIPT_LOCKS} from '../../store/transaction/manifest.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type BytePath, listAncestors} from '../../system/util/byte-path.ts';
 import {monotonicMs} from '../../system/util/steady-clock.ts';
 import {type PastRequest, type PlanHost} from './host.ts';

@@ -1,6 +1,6 @@
 /** Reads the present tree together with its modes, for output that must omit private content. */
 import {fstatSync, lstatSync, readdirSync, readFileSync} from 'node:fs';
-import {fullPath} from '../../store/backup/scan.ts';
+import {fullPath} from '../../store/tree/scan.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {O} from '../../system/posix/files.ts';
 import {type BytePath, joinPath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';

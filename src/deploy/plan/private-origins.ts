@@ -1,6 +1,6 @@
 /** Finds the private file from which a deployment moves or copies a content. */
 import {hash} from 'node:crypto';
-import {type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {type BytePath, getBaseName, isWithin} from '../../system/util/byte-path.ts';
 import {isPublicIn} from './exposure.ts';

@@ -1,8 +1,8 @@
 /** The result of every plan: a change that can be shown, validated and committed. */
 import {readFileSync, readlinkSync} from 'node:fs';
 import {type RestorePlan, type RestoreAction} from '../../store/backup/restore-plan.ts';
-import {PATH_BYTES_MAX, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {PATH_BYTES_MAX, type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type RequestedChange, type TransactionRequest} from '../../store/transaction/manifest.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';

@@ -1,6 +1,6 @@
 /** Finds the rules and exclusions that match nothing, and the entries for which they were probably meant. */
 import {basename} from 'node:path';
-import {type ScannedFile} from '../../store/backup/scan.ts';
+import {type ScannedFile} from '../../store/tree/scan.ts';
 import {compileExclusions, type IsExcluded} from '../../store/transaction/exclusions.ts';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
 import {expandBraces, type PatternDialect, splitPatterns} from '../../system/util/patterns.ts';

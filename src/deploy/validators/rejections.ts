@@ -1,5 +1,5 @@
 /** The most recent rejections on this node, for `.hekafs/rejected`. */
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {escapeControls} from '../../system/util/terminal-text.ts';
 
 const MAX_REJECTIONS = 100;

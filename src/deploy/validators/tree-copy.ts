@@ -3,7 +3,7 @@ import {chmodSync, mkdirSync, rmSync, symlinkSync, writeFileSync} from 'node:fs'
 import {chmod, lchown, lstat, readdir} from 'node:fs/promises';
 import {dirname} from 'node:path';
 import {copyEntry} from '../../store/backup/copy-entry.ts';
-import {fullPath, type ReadableTree, type ScannedFile, type TreeScan} from '../../store/backup/scan.ts';
+import {fullPath, type ReadableTree, type ScannedFile, type TreeScan} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {

@@ -8,8 +8,8 @@ import {isPublicIn, isWider} from '../../deploy/plan/exposure.ts';
 import {type PlanHost} from '../../deploy/plan/host.ts';
 import {listRequestedChanges, type Proposal} from '../../deploy/plan/proposal.ts';
 import {readXattrsOf} from '../../store/backup/copy-entry.ts';
-import {fullPath, type ScannedFile, scanTree, type TreeScan} from '../../store/backup/scan.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {fullPath, type ScannedFile, scanTree, type TreeScan} from '../../store/tree/scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {ResolvedPath} from '../../system/backing/beneath.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {

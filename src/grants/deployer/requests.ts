@@ -3,7 +3,7 @@
  * Pure.
  */
 import {type ControlBody, type OperationPath} from '../../cluster/api/control-endpoints.ts';
-import {type HookReport} from '../../cluster/hook-reports.ts';
+import {type HookReport} from '../../delivery/rollout/hook-reports.ts';
 import {mayQuotePem} from '../../deploy/plan/private-keys.ts';
 import {WITHHELD} from '../../deploy/plan/validate-proposal.ts';
 import {HekafsError} from '../../system/errors.ts';

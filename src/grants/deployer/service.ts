@@ -8,7 +8,8 @@ import {sanitizeOutput} from '../../deploy/plugins/runners.ts';
 import {spawnSandboxed} from '../../system/subprocess/sandbox.ts';
 import {pollUntil} from '../../system/util/wait.ts';
 import {type GrantContext} from '../endpoints.ts';
-import {DisclosedError, type Grant} from '../grant.ts';
+import {type Grant} from '../grant.ts';
+import {DisclosedError} from '../../system/errors.ts';
 import {type RelayMessage, SERVE_ARGUMENT} from './protocol.ts';
 import {nodeCommand} from '../../system/subprocess/node-command.ts';
 

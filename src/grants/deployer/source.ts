@@ -6,7 +6,7 @@ import * as fs from 'node:fs';
 import * as z from 'zod';
 import {type SourceFile} from '../../deploy/plan/file-plan.ts';
 import {type ExtractedArchive} from '../../store/backup/restore.ts';
-import {fullPath, type ScannedFile} from '../../store/backup/scan.ts';
+import {fullPath, type ScannedFile} from '../../store/tree/scan.ts';
 import {type SourceLimits, SourceMeter} from '../../store/backup/size-limits.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {HekafsError} from '../../system/errors.ts';

@@ -4,7 +4,8 @@
  */
 import {findMount} from '../../gluster/mount-point.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';
-import {isRetryable, type JournalFiles} from '../../store/journal/ports.ts';
+import {type JournalFiles} from '../../store/journal/ports.ts';
+import {isRetryable} from '../../store/availability.ts';
 import {
 	type BytePath,
 	getBaseName,
@@ -12,7 +13,7 @@ import {
 	joinPath,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {listIntact, type TreeAccess} from '../../store/mirror/tree-reader.ts';
+import {listIntact, type TreeAccess} from '../../store/tree/reader.ts';
 import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {decodeStatx, getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {times} from '../../system/times.ts';

@@ -3,11 +3,12 @@
  * client writes to the file. Also removes the hard links that a heal has missed (G42).
  */
 import {describeError} from '../../system/errors.ts';
-import {JournalFollower} from '../../store/journal/follower.ts';
+import {JournalTailer} from '../../store/journal/tailer.ts';
 import {type JournalRecord, RECORD_WAIT_MS} from '../../store/journal/format.ts';
 import {type Journal} from '../../store/journal/journal.ts';
-import {escapePath} from '../../store/journal/log.ts';
-import {isRetryable, type JournalFiles} from '../../store/journal/ports.ts';
+import {escapePath} from '../../system/util/display-path.ts';
+import {type JournalFiles} from '../../store/journal/ports.ts';
+import {isRetryable} from '../../store/availability.ts';
 import {getSharedIno, type Rename, RenameTracker} from '../../store/journal/rename-tracking.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {
@@ -38,11 +39,11 @@ export interface Suspect extends DoubleName {
 	readonly rename: Rename;
 }
 
-const followJournals = (
+const tailJournals = (
 	files: JournalFiles,
 	proofs: ReadonlyArray<FormerNameProof | RemovedLinkProof>,
-): JournalFollower =>
-	new JournalFollower({
+): JournalTailer =>
+	new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (node, entries) => proofs.forEach(proof => proof.read(node, entries)),
@@ -118,22 +119,22 @@ export class FormerNameRemover {
 
 	/**
 	 * Reads all journals and returns the suspects whose first name is a former name.
-	 * @throws As `JournalFollower.readToEnd`.
+	 * @throws As `JournalTailer.readToEnd`.
 	 */
 	async prove(files: JournalFiles, suspects: readonly Suspect[]): Promise<readonly Suspect[]> {
 		if (suspects.length === 0) return [];
 		const {clock} = this.#options;
 		const recordedAtMs = clock.now() + LINK_RECORDED_MS;
 		const proofs = suspects.map(suspect => ({suspect, proof: new FormerNameProof(suspect)}));
-		const follower = followJournals(
+		const tailer = tailJournals(
 			files,
 			proofs.map(({proof}) => proof),
 		);
-		await follower.readToEnd();
+		await tailer.readToEnd();
 		if (proofs.some(({proof}) => proof.holds)) {
 			// The second name may come from a link(2) that is still waiting for its record.
 			await sleep(clock, Math.max(0, recordedAtMs - clock.now()));
-			await follower.readToEnd();
+			await tailer.readToEnd();
 		}
 		for (const {suspect, proof} of proofs) if (!proof.holds) this.#refuted.set(suspect.rename, suspect.ino);
 		return proofs.filter(({proof}) => proof.holds).map(({suspect}) => suspect);
@@ -157,7 +158,7 @@ export class FormerNameRemover {
 	 * changes.
 	 * @param findDirectories Returns the present paths of directories, by inode number.
 	 * @returns For each such name, the result of its removal as in `remove`.
-	 * @throws As `JournalFollower.readToEnd`.
+	 * @throws As `JournalTailer.readToEnd`.
 	 */
 	async *removeLinks(
 		files: JournalFiles,
@@ -165,8 +166,8 @@ export class FormerNameRemover {
 		findDirectories: () => Promise<ReadonlyMap<string, BytePath>>,
 	): AsyncGenerator<boolean | undefined> {
 		const proof = new RemovedLinkProof(inos);
-		const follower = followJournals(files, [proof]);
-		await follower.readToEnd();
+		const tailer = tailJournals(files, [proof]);
+		await tailer.readToEnd();
 		const directories = await findDirectories();
 		// Only these removals count. A later one would also match a program that keeps linking and removing a name.
 		const links = proof.removals
@@ -177,7 +178,7 @@ export class FormerNameRemover {
 		const present = links.filter(({link}, i) => states[i]?.ino === link.ino);
 		if (present.length === 0) return;
 		await sleep(this.#options.clock, LINK_RECORDED_MS);
-		await follower.readToEnd();
+		await tailer.readToEnd();
 		for (const {link, path} of present.filter(each => proof.holds(each.link, each.path)))
 			yield this.#removeName(path, async (current, bytes) => {
 				const [directory] = await current.states([getParentPath(path)]);

@@ -3,7 +3,7 @@
  */
 import {describeError} from '../../system/errors.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
-import {readJournals} from '../../store/journal/follower.ts';
+import {readJournals} from '../../store/journal/tailer.ts';
 import {
 	type Removal,
 	RemovalTracker,
@@ -14,7 +14,7 @@ import {toBytePath} from '../../system/util/byte-path.ts';
 import {type HealedFiles} from '../brick-health/healed-files.ts';
 import {type FormerNameRemover, type Suspect} from './former-names.ts';
 import {Tombstones} from './tombstones.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type JournalFiles} from '../../store/journal/ports.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';
 import {hasServer, type ServerSet} from '../../membership/server-set.ts';

@@ -9,7 +9,7 @@ import {EXACT_WAIT_MS, History} from '../../store/history/history.ts';
 import {buildPastTree, findCurrentInode} from '../../store/history/past-tree.ts';
 import {ContentLoader} from '../../store/history/store.ts';
 import {type Timelines, findRaced} from '../../store/history/timelines.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {type RevertedFile, type StatusReport} from '../../membership/report.ts';
 import {type BytePath, getBaseName, getParentPath} from '../../system/util/byte-path.ts';

@@ -11,7 +11,7 @@ import {listLinkTargets, selectPurged, type PurgeSelection} from '../../store/hi
 import {listVersionArchives} from '../../store/history/store.ts';
 import {type Timelines} from '../../store/history/timelines.ts';
 import {Journal} from '../../store/journal/journal.ts';
-import {displayPath} from '../../store/journal/log.ts';
+import {displayPath} from '../../system/util/display-path.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {Keyring} from '../../membership/keyring.ts';
 import {hasServer} from '../../membership/server-set.ts';

@@ -1,7 +1,7 @@
 /** Decides whether a recovery may run, and from which brick or mirror. Pure. */
 import {HekafsError} from '../../system/errors.ts';
 import {findNewestSet, collectReportedSets} from '../../heal/cluster-view.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {TWO_FILESYSTEMS_REMEDY} from '../../membership/reasons.ts';
 import {type StatusReport} from '../../membership/report.ts';

@@ -4,11 +4,11 @@ import {type BrickEntry, isGone, readContent, readXattrs, statEntry} from '../..
 import {readClientAttributes, walkTree} from '../../gluster/brick-manifest.ts';
 import {CHANGELOG_BYTES, CHANGELOG_OFFSETS} from '../../gluster/brick-tree.ts';
 import {encodeTarStream} from '../../store/backup/create.ts';
-import {quotePath, readMirror} from '../../store/backup/read-tree.ts';
-import {METADATA_DIRECTORY, PATH_BYTES_MAX, toScannedFile} from '../../store/backup/scan.ts';
+import {quotePath, readMirror} from '../../store/tree/read-tree.ts';
+import {METADATA_DIRECTORY, PATH_BYTES_MAX, toScannedFile} from '../../store/tree/scan.ts';
 import {MirrorReader} from '../../store/mirror/reader.ts';
 import {isSameVersion} from '../../store/mirror/record.ts';
-import {DAMAGE_ERRORS, type TreeEntry} from '../../store/mirror/tree-reader.ts';
+import {DAMAGE_ERRORS, type TreeEntry} from '../../store/tree/reader.ts';
 import {TRANSACTIONS} from '../../store/transaction/directory.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {readNames} from '../../system/posix/blocking.ts';

@@ -7,7 +7,7 @@ import {clientName} from '../../gluster/volfile.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type TreeListings} from '../../store/mirror/listings.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Member} from '../../membership/report.ts';

@@ -2,8 +2,8 @@
 import {spawnSync} from 'node:child_process';
 import * as fs from 'node:fs';
 import {orThrow} from '../../system/backing/files.ts';
-import {quotePath} from '../../store/backup/read-tree.ts';
-import {fullPath} from '../../store/backup/scan.ts';
+import {quotePath} from '../../store/tree/read-tree.ts';
+import {fullPath} from '../../store/tree/scan.ts';
 import {addSynchronousFlag} from '../../gluster/brick-directory.ts';
 import {GLUSTERFS_DIRECTORY, INDICES_DIRECTORY} from '../../gluster/brick-tree.ts';
 import {classifySpace, RESERVE_BYTES} from '../../membership/space.ts';

@@ -12,7 +12,7 @@ import {brickLogPath, type GlusterPorts} from '../../heal/gluster-ports.ts';
 import {type Controller} from '../../heal/controller.ts';
 import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected, listConnected} from '../../heal/probe.ts';
-import {escapePath} from '../../store/journal/log.ts';
+import {escapePath} from '../../system/util/display-path.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {describeSplitBrain} from '../../membership/reasons.ts';
 import {hasQuorum, hasServer, type ServerSet} from '../../membership/server-set.ts';

@@ -14,7 +14,7 @@ import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {NEVER_STORED_XATTRS} from '../../system/posix/xattr.ts';
 import {type Filter, firstLines, Subprocess, runFilters} from './filters.ts';
-import {METADATA_DIRECTORY} from './scan.ts';
+import {METADATA_DIRECTORY} from '../tree/scan.ts';
 import {getMaxArchiveBytes, requireLength, type SourceLimits, SourceMeter} from './size-limits.ts';
 import {END_OF_ARCHIVE} from './tar.ts';
 

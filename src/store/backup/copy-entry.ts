@@ -7,8 +7,8 @@ import {O} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {fremovexattr, fsetxattr, lsetxattr, readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
-import {collectContent} from '../mirror/tree-reader.ts';
-import {pollSignal, type ReadableTree, type ScannedFile, toReader, toScannedFile} from './scan.ts';
+import {collectContent} from '../tree/reader.ts';
+import {pollSignal, type ReadableTree, type ScannedFile, toReader, toScannedFile} from '../tree/scan.ts';
 
 /**
  * Checks that a descriptor refers to the expected inode.

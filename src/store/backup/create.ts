@@ -4,7 +4,7 @@ import path from 'node:path';
 import {Readable} from 'node:stream';
 import {HekafsError} from '../../system/errors.ts';
 import {countLinks} from '../mirror/record.ts';
-import {type TreeEntry} from '../mirror/tree-reader.ts';
+import {type TreeEntry} from '../tree/reader.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {
 	type Compression,
@@ -13,8 +13,8 @@ import {
 	type Recipients,
 	writeStream,
 } from './archive.ts';
-import {quotePath} from './read-tree.ts';
-import {PATH_BYTES_MAX, toScannedFile} from './scan.ts';
+import {quotePath} from '../tree/read-tree.ts';
+import {PATH_BYTES_MAX, toScannedFile} from '../tree/scan.ts';
 import {encodeHeader, END_OF_ARCHIVE, getPadding} from './tar.ts';
 
 /** What an archive contains. */

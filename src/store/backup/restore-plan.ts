@@ -1,6 +1,6 @@
 /** Compares an extracted archive with the current tree, and plans the actions of a restore. Pure. */
 import {type BytePath, listAncestors} from '../../system/util/byte-path.ts';
-import {type ScannedFile, type FileKind} from './scan.ts';
+import {type ScannedFile, type FileKind} from '../tree/scan.ts';
 
 export interface DigestedFile extends ScannedFile {
 	/** Covers the extended attributes and the content or symlink target. */

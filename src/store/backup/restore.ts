@@ -3,7 +3,7 @@ import {execFileSync} from 'node:child_process';
 import {createHash} from 'node:crypto';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
-import {type TreeEntry} from '../mirror/tree-reader.ts';
+import {type TreeEntry} from '../tree/reader.ts';
 import {
 	type ArchiveSource,
 	listArchive,
@@ -21,7 +21,7 @@ import {
 	toReader,
 	type TreeScan,
 	unreadableError,
-} from './scan.ts';
+} from '../tree/scan.ts';
 import {UnpackDirectory} from './unpack-directory.ts';
 
 /**

@@ -5,8 +5,8 @@ import {HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {assumeBytePath, type BytePath, joinPath, splitNames} from '../../system/util/byte-path.ts';
 import {formatSize} from '../../system/util/format.ts';
-import {displayPath} from '../journal/log.ts';
-import {fullPath, PATH_BYTES_MAX, pollSignal} from './scan.ts';
+import {displayPath} from '../../system/util/display-path.ts';
+import {fullPath, PATH_BYTES_MAX, pollSignal} from '../tree/scan.ts';
 
 /** The most that a source may hold. */
 export interface SourceLimits extends TreeSize {

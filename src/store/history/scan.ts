@@ -5,7 +5,7 @@
 import {type Backing} from '../../system/backing/backing.ts';
 import {isMissing} from '../../system/backing/files.ts';
 import {getErrorCode} from '../../system/errors.ts';
-import {isRetryable} from '../journal/ports.ts';
+import {isRetryable} from '../availability.ts';
 import {
 	collectContent,
 	DirectoryReader,
@@ -13,7 +13,7 @@ import {
 	type ProvedMirror,
 	ProvedTree,
 	type TreeAccess,
-} from '../mirror/tree-reader.ts';
+} from '../tree/reader.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {decodeStatx, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {

@@ -3,7 +3,7 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {type BusyWriter} from '../../membership/report.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {type JournalRecord} from './format.ts';
-import {displayPath, escapePath} from './log.ts';
+import {displayPath, escapePath} from '../../system/util/display-path.ts';
 import {realClock} from '../../system/util/wait.ts';
 
 /** Counts decay with this time constant, like the load average, and so approach the changes per minute. */

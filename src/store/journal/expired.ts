@@ -1,10 +1,11 @@
 /** Retains a fair share of the records of expired segments for `log`, so that a busy path evicts only its own. */
+import {shareFairly} from '../../system/util/fair-share.ts';
 import {setImmediate as nextTurn} from 'node:timers/promises';
 import {type BytePath, splitNames, toBytePath} from '../../system/util/byte-path.ts';
 import {decodeEntry, encodeFrames, encodeRecord, type JournalRecord, readFrames} from './format.ts';
 import {type JournalFiles} from './ports.ts';
 
-/** Followers and repairs need complete segments, and ignore these files. */
+/** Tailers and repairs need complete segments, and ignore these files. */
 const SUFFIX = '.expired';
 /** More files than this are merged into one of RETAINED_BYTES. */
 const FILES_MAX = 16;
@@ -14,39 +15,6 @@ const FILE_MAX_BYTES = 16 << 20;
 /** The size of a frame without its paths, roughly. */
 const RECORD_BYTES = 150;
 const DIRECTORY_LEVELS = 8;
-
-interface Candidate {
-	readonly bytes: number;
-	/** The groups that it belongs to, outermost first. */
-	readonly keys: readonly string[];
-}
-
-const measure = (candidates: readonly Candidate[]): number =>
-	candidates.reduce((sum, {bytes}) => sum + bytes, 0);
-
-/**
- * Gives each group at most an equal share of what the smaller groups leave (hierarchical max-min fairness).
- * @param candidates Newest first.
- */
-export const shareFairly = <T extends Candidate>(
-	candidates: readonly T[],
-	limitBytes: number,
-	level = 0,
-): readonly T[] => {
-	if (limitBytes <= 0) return [];
-	if (measure(candidates) <= limitBytes) return candidates;
-	let remaining = limitBytes;
-	if (candidates.every(({keys}) => keys.length <= level))
-		return candidates.filter(({bytes}) => (remaining -= bytes) + bytes > 0);
-	const groups = [...Map.groupBy(candidates, ({keys}) => keys[level]).values()]
-		.map(members => ({members, bytes: measure(members)}))
-		.sort((a, b) => a.bytes - b.bytes);
-	return groups.flatMap(({members}, i) => {
-		const kept = shareFairly(members, remaining / (groups.length - i), level + 1);
-		remaining -= measure(kept);
-		return kept;
-	});
-};
 
 /**
  * Shares the limit among directories, then among programs, then among names. A temporary file counts for the name to

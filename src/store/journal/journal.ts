@@ -2,13 +2,14 @@
 import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
-import {JournalFollower} from './follower.ts';
+import {JournalTailer} from './tailer.ts';
 import {type SegmentItem, type JournalRecord, encodeRecord, RECORD_WAIT_MS} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
 import {matchesQuery, type LogLine, type LogQuery} from './log.ts';
-import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
+import {type JournalFiles, type JournalNode, type JournalOverlay} from './ports.ts';
+import {whenReadable} from '../availability.ts';
 import {formatVector} from './vector.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
@@ -61,7 +62,7 @@ export interface JournalStats {
 	readonly dropped: number;
 }
 
-/** Runs the journal's writer and follower, and answers queries about them. */
+/** Runs the journal's writer and tailer, and answers queries about them. */
 export class Journal {
 	readonly busyWriters = new BusyWriters();
 	readonly #options: JournalOptions;
@@ -72,7 +73,7 @@ export class Journal {
 	/** As in `JournalWriterOptions`. */
 	#seenAtMs = 0;
 	readonly #writer: JournalWriter;
-	readonly #follower: JournalFollower;
+	readonly #tailer: JournalTailer;
 	readonly #gaps = new GapDetector();
 	readonly #listeners = new Set<(line: LogLine) => void>();
 	#tasks: readonly Task[] = [];
@@ -104,7 +105,7 @@ export class Journal {
 			},
 			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
-		this.#follower = new JournalFollower({
+		this.#tailer = new JournalTailer({
 			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			isHealed: () => node.ports.gate.isHealed,
@@ -112,7 +113,7 @@ export class Journal {
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {
-				if (this.#follower.isCaughtUp && from !== node.self)
+				if (this.#tailer.isCaughtUp && from !== node.self)
 					options.onMissing?.(this.#gaps.getLastTimeMs(from));
 			},
 		});
@@ -253,10 +254,10 @@ export class Journal {
 
 	/**
 	 * Like `catchUp`, but proves that every record written before this call has been delivered or reported missing.
-	 * @throws As `JournalFollower.readToEnd`.
+	 * @throws As `JournalTailer.readToEnd`.
 	 */
 	async readToEnd(): Promise<void> {
-		await this.#followLock(async () => this.#follower.readToEnd());
+		await this.#followLock(async () => this.#tailer.readToEnd());
 	}
 
 	/**
@@ -266,12 +267,12 @@ export class Journal {
 	 */
 	async pollFast(): Promise<boolean> {
 		await this.#follow(true);
-		return this.#follower.isCaughtUp;
+		return this.#tailer.isCaughtUp;
 	}
 
 	/** Like `pollFast`, but rejects if a journal cannot be read. */
 	async readIfTouched(): Promise<void> {
-		await this.#followLock(async () => this.#follower.tick(true));
+		await this.#followLock(async () => this.#tailer.tick(true));
 	}
 
 	/** File access through the current mount; undefined while nothing is mounted. */
@@ -305,7 +306,7 @@ export class Journal {
 
 	async #follow(isFastPoll = false): Promise<void> {
 		// The control loop handles mount errors; the next tick resumes from the same position.
-		return this.#followLock(async () => this.#follower.tick(isFastPoll).catch(() => undefined));
+		return this.#followLock(async () => this.#tailer.tick(isFastPoll).catch(() => undefined));
 	}
 
 	#remoteVector(): ReadonlyMap<NodeUuid, number> {
@@ -320,9 +321,9 @@ export class Journal {
 			// The records of this run were already applied when they were written.
 			.filter(record => !own || record.counter <= before);
 		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
-		if (missingSinceMs !== undefined && this.#follower.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		if (missingSinceMs !== undefined && this.#tailer.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
 		this.#seenAtMs = Date.now();
-		if (!own && this.#follower.isCaughtUp) this.busyWriters.add(node, records);
+		if (!own && this.#tailer.isCaughtUp) this.busyWriters.add(node, records);
 		this.#apply(node, records);
 	}
 
@@ -331,6 +332,6 @@ export class Journal {
 			this.#vector.set(node, Math.max(record.counter, this.#vector.get(node) ?? 0));
 			for (const listener of this.#listeners) listener({kind: 'record', node, timeMs: record.timeMs, record});
 		}
-		this.#options.onRecords?.(node, records, this.#follower.isCaughtUp);
+		this.#options.onRecords?.(node, records, this.#tailer.isCaughtUp);
 	}
 }

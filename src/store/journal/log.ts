@@ -1,8 +1,9 @@
 /** Merges the journals of all nodes into one audit trail, filters it, and formats its lines as JSON. Pure. */
 import {type NodeUuid} from '../../membership/ids.ts';
 import {GRANT_UID} from '../../system/util/accounts.ts';
-import {type BytePath, isWithin, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
-import {escapeByte, escapeControls} from '../../system/util/terminal-text.ts';
+import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
+import {displayPath, escapePath} from '../../system/util/display-path.ts';
+import {type GrantLine, type MemberLine, type ReadLine} from '../audit.ts';
 import {type SegmentItem, type JournalRecord, type TransactionNote} from './format.ts';
 
 export interface LogQuery {
@@ -21,50 +22,6 @@ export interface LogQuery {
 	readonly locks?: boolean | undefined;
 	/** Selects the records of the transaction with this ID. */
 	readonly transaction?: string | undefined;
-}
-
-/** A change to the cluster's keyring, made on `node`. Derived from the keyring, not from a journal. */
-export interface MemberLine {
-	readonly kind: 'member';
-	readonly node: NodeUuid;
-	readonly timeMs: number;
-	readonly operation: 'join' | 'remove' | 'detach' | 'rotate-key' | 'revoke-key' | 'set-address';
-	/** The node whose key was added or revoked, or whose address was set. */
-	readonly member: NodeUuid;
-	/** For `set-address`, the new address. */
-	readonly name: string;
-	readonly fingerprint: string;
-}
-
-/** A change to a grant, made on `node`. Derived from the grant's records, not from a journal. */
-export interface GrantLine {
-	readonly kind: 'grant';
-	readonly node: NodeUuid;
-	readonly timeMs: number;
-	readonly operation: 'create' | 'redeem' | 'revoke';
-	readonly author: string;
-	/** The directories are escaped for display. */
-	readonly grant: {
-		readonly id: string;
-		readonly name: string;
-		readonly read: readonly string[];
-		readonly deploy: readonly string[];
-		readonly review: readonly string[];
-		readonly expiresAt: string | null;
-	};
-}
-
-/** The holder of a grant has received private content through `node`. See src/grants/private-reads.ts. */
-export interface ReadLine {
-	readonly kind: 'read';
-	readonly node: NodeUuid;
-	readonly timeMs: number;
-	readonly author: string;
-	/** The command. */
-	readonly verb: string;
-	/** A directory stands for any file below it. */
-	readonly paths: readonly BytePath[];
-	readonly pid?: number | undefined;
 }
 
 export type LogLine =
@@ -246,31 +203,6 @@ export const mergeLines = (nodes: ReadonlyArray<readonly LogLine[]>): readonly L
 		at[best]!++;
 	}
 };
-
-const utf8 = new TextDecoder('utf-8', {fatal: true});
-
-/**
- * Escapes a path for display. In valid UTF-8, a backslash becomes `\\` and control characters become `\xNN`.
- * Otherwise, backslashes and all bytes except printable ASCII become `\xNN`.
- */
-export const escapePath = (path: Uint8Array): string => {
-	let text: string | undefined;
-	try {
-		text = utf8.decode(path);
-	} catch {
-		// Not UTF-8; escaped byte by byte below.
-	}
-	if (text === undefined)
-		return [...path]
-			.map(byte =>
-				byte < 0x20 || byte > 0x7e || byte === 0x5c ? escapeByte(byte) : String.fromCharCode(byte),
-			)
-			.join('');
-	return escapeControls(text.replaceAll('\\', '\\\\'));
-};
-
-/** Escapes a path like `escapePath`. The root is `.`. */
-export const displayPath = (path: BytePath): string => escapePath(pathToBytes(path)) || '.';
 
 interface LogNames {
 	/** The name of an errno, such as ENOSPC. */

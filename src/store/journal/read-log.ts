@@ -2,7 +2,7 @@
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
 import {readExpired} from './expired.ts';
-import {JournalFollower, listOrConfirm} from './follower.ts';
+import {JournalTailer, listOrConfirm} from './tailer.ts';
 import {filterSegments, getJournalDirectory, JOURNAL_DIRECTORY, type SegmentItem} from './format.ts';
 import {filterLines, type LogLine, type LogQuery, mergeLines, toLogLines} from './log.ts';
 import {type JournalFiles} from './ports.ts';
@@ -63,7 +63,7 @@ const readNode = async (
 	const isPartial = unread.length < all.length;
 	const segments: Array<readonly SegmentItem[]> = [];
 	for (let count = tail === undefined ? Infinity : 2; unread.length > 0; count *= GROWTH) {
-		segments.unshift(...(await JournalFollower.readSegments(files, node, unread.splice(-count))));
+		segments.unshift(...(await JournalTailer.readSegments(files, node, unread.splice(-count))));
 		if (tail === undefined) break;
 		const lines = filterLines(toLogLines(node, segments.flat()), query);
 		if (hasTail(lines, segments[0]!, tail)) return lines;
@@ -76,7 +76,7 @@ const readNode = async (
  * Reads the matching lines of all journals, ordered by time. One node is read at a time, so that only its matching lines
  * stay in memory.
  * @param tail With it, the result may lack earlier lines.
- * @throws As `JournalFollower.readToEnd`.
+ * @throws As `JournalTailer.readToEnd`.
  */
 export const readLog = async (
 	files: JournalFiles,

@@ -63,7 +63,7 @@ export interface JournalWriterOptions {
 interface Segment {
 	readonly path: string;
 	size: number;
-	/** Until when other nodes find an append without a touch; see follower.ts. 0 while they may not know the segment. */
+	/** Until when other nodes find an append without a touch; see tailer.ts. 0 while they may not know the segment. */
 	activeUntilMs: number;
 	/** Whether the journal directory has been touched since the last append. */
 	isTouched: boolean;

@@ -1,13 +1,13 @@
 /** Describes for which paths a proof has found the mirror current. Pure. */
 import {type BytePath, getParentPath, listAncestors} from '../../system/util/byte-path.ts';
-import {type ProvedMirror} from '../mirror/tree-reader.ts';
+import {type ProvedMirror} from '../tree/reader.ts';
 import {listScopesOfPath, overlapsScope, type Scope} from './protocol.ts';
 
 /** A proof in a form that hekafsd can send to `hfs_config`. */
 export interface MirrorCoverage {
 	/** The mirror's directory. */
 	readonly directory: string;
-	/** See `MirrorFollower.listOutdatedPaths`. */
+	/** See `MirrorUpdater.listOutdatedPaths`. */
 	readonly outdated: readonly BytePath[];
 	/** The scopes that may have changes which are in no journal. */
 	readonly unproved: readonly Scope[];

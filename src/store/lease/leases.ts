@@ -6,7 +6,7 @@ import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type AnnouncedPeriod} from '../history/history.ts';
-import {isRetryable} from '../journal/ports.ts';
+import {isRetryable} from '../availability.ts';
 import {type Gate} from '../../membership/gate.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';

@@ -1,11 +1,11 @@
 /**
- * A ring buffer in shared memory that queues changed paths for the mirror's follower. Local changes come from the
+ * A ring buffer in shared memory that queues changed paths for the mirror's updater. Local changes come from the
  * serving threads, remote changes from the journals.
  */
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {fenceMemory} from '../../system/util/memory-fence.ts';
 
-/** Header slot: the number of changes ever queued. The follower waits on it. */
+/** Header slot: the number of changes ever queued. The updater waits on it. */
 const HEAD = 0;
 /** Header slot: the position up to which all changes are in the mirror. */
 const APPLIED = 1;
@@ -81,7 +81,7 @@ interface SeenChanges {
 export const createDirtyQueueBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(LONG_PATHS + ENTRIES * LONG_PATH_BYTES);
 
-/** One thread's view of the queue. Any thread may add entries; only the follower consumes them. */
+/** One thread's view of the queue. Any thread may add entries; only the updater consumes them. */
 export class DirtyQueue {
 	readonly #slots: Int32Array;
 	readonly #bytes: Buffer;
@@ -227,12 +227,12 @@ export class DirtyQueue {
 		return Atomics.load(this.#slots, REVISION);
 	}
 
-	/** Called by the follower after each modification of the mirror. */
+	/** Called by the updater after each modification of the mirror. */
 	markModified(): void {
 		Atomics.add(this.#slots, REVISION, 1);
 	}
 
-	/** Records that all changes before this position are in the mirror. Called by the follower. */
+	/** Records that all changes before this position are in the mirror. Called by the updater. */
 	markApplied(position: number): void {
 		Atomics.store(this.#slots, APPLIED, position);
 	}

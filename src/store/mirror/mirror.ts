@@ -1,7 +1,7 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
 import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
-import {isRetryable} from '../journal/ports.ts';
+import {isRetryable} from '../availability.ts';
 import {type StoreNode} from '../node.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
@@ -19,7 +19,7 @@ import {
 import {type Task} from '../../system/util/tasks.ts';
 import {pollUntil, withTimeout} from '../../system/util/wait.ts';
 import {DirtyQueue, type RemoteChange} from './dirty-queue.ts';
-import {MirrorFollower, type MirrorFollowerOptions} from './follower.ts';
+import {MirrorUpdater, type MirrorUpdaterOptions} from './updater.ts';
 import {PendingCommits} from './pending-commits.ts';
 import {type TreeQuota} from './quota.ts';
 import {type MirrorMetadata} from './record.ts';
@@ -70,7 +70,7 @@ export interface ClusterNode extends StoreNode {
 }
 
 export type MirrorOptions = Pick<
-	MirrorFollowerOptions,
+	MirrorUpdaterOptions,
 	'directory' | 'archiveDirectory' | 'isHealed' | 'onProblem' | 'batches' | 'listings' | 'onDifference'
 > & {
 	/** Reads the arguments for `setBasis`, and whether no writer is announced. Rejects without quorum. */
@@ -106,7 +106,7 @@ const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonl
 
 /** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
 export class Mirror {
-	readonly #follower: MirrorFollower;
+	readonly #updater: MirrorUpdater;
 	readonly #commits: PendingCommits;
 	readonly #marks: SeenMarks;
 	readonly #queue: DirtyQueue;
@@ -133,7 +133,7 @@ export class Mirror {
 
 	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
 		const {tasks} = node();
-		this.#follower = new MirrorFollower({
+		this.#updater = new MirrorUpdater({
 			...options,
 			tasks,
 			scanEveryMs: SCAN_EVERY_MS,
@@ -146,9 +146,9 @@ export class Mirror {
 				await this.#commits.save();
 			},
 		});
-		this.#commits = new PendingCommits(options.directory, this.#follower, tasks);
+		this.#commits = new PendingCommits(options.directory, this.#updater, tasks);
 		this.#queue = new DirtyQueue(overlay.changed);
-		this.#marks = new SeenMarks(options.directory, this.#queue, this.#follower, tasks);
+		this.#marks = new SeenMarks(options.directory, this.#queue, this.#updater, tasks);
 		this.#overlay = overlay;
 		this.#node = node;
 		this.#options = options;
@@ -169,35 +169,35 @@ export class Mirror {
 		const metadata = this.#getMetadata();
 		return {
 			mirror: metadata === undefined ? undefined : {checkedMs: metadata.checkedMs},
-			problem: this.#follower.problem,
+			problem: this.#updater.problem,
 		};
 	}
 
 	/** Why the mirror cannot become current, however long a reader waits. */
 	get obstacle(): string | undefined {
-		return this.isDiskFailing ? 'its disk is failing' : this.#follower.problem;
+		return this.isDiskFailing ? 'its disk is failing' : this.#updater.problem;
 	}
 
 	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
-		const {rootAttributes} = this.#follower;
+		const {rootAttributes} = this.#updater;
 		if (this.#getMetadata() === undefined || rootAttributes === undefined) return;
-		if (!this.#follower.isServed) {
-			this.#follower.releaseMirroredChanges();
+		if (!this.#updater.isServed) {
+			this.#updater.releaseMirroredChanges();
 			// The serving threads read the pending commits from the disk, which may be full, read-only or slow.
-			this.#follower.queueRemoteChanges(
+			this.#updater.queueRemoteChanges(
 				this.#commits.listUnsaved().map(path => ({path: pathToBytes(path), seen: 'committed'})),
 			);
 		}
 		this.#overlay.serveMirror(rootAttributes);
-		this.#follower.isServed = true;
+		this.#updater.isServed = true;
 	}
 
 	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
 	serveMount(): void {
-		if (!this.#follower.isServed) return;
+		if (!this.#updater.isServed) return;
 		this.#overlay.serveMount();
-		this.#follower.isServed = false;
+		this.#updater.isServed = false;
 	}
 
 	/**
@@ -207,7 +207,7 @@ export class Mirror {
 	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
 		const recent = records.filter(({timeMs}) => timeMs > sinceMs);
-		this.#follower.queueRemoteChanges(recent.flatMap(record => this.#summarize(record) ?? toChanges(record)));
+		this.#updater.queueRemoteChanges(recent.flatMap(record => this.#summarize(record) ?? toChanges(record)));
 		const mirroredMs = areNew ? 0 : (this.#getMetadata()?.checkedMs ?? Date.now()) - RECENT_MS;
 		const committed = records.filter(
 			({transaction, timeMs}) => transaction !== undefined && timeMs > mirroredMs,
@@ -285,35 +285,35 @@ export class Mirror {
 	 * @param syncEpoch From `GateReader`, read before the scan stamp.
 	 */
 	setBasis(scanStamp: bigint, syncEpoch: number): void {
-		if (scanStamp !== this.#basis?.scanStamp) this.#follower.distrust();
-		else if (syncEpoch !== this.#basis.syncEpoch) this.#follower.noteHeal();
+		if (scanStamp !== this.#basis?.scanStamp) this.#updater.distrust();
+		else if (syncEpoch !== this.#basis.syncEpoch) this.#updater.noteHeal();
 		this.#basis = {scanStamp, syncEpoch};
 	}
 
-	/** See `MirrorFollower.listOutdatedPaths`. */
+	/** See `MirrorUpdater.listOutdatedPaths`. */
 	listOutdatedPaths(): readonly BytePath[] | undefined {
-		return this.isDiskFailing ? undefined : this.#follower.listOutdatedPaths();
+		return this.isDiskFailing ? undefined : this.#updater.listOutdatedPaths();
 	}
 
-	/** See `MirrorFollower.catchUp`. */
+	/** See `MirrorUpdater.catchUp`. */
 	catchUp(extent?: 'all' | 'readable'): () => boolean {
-		const isCurrent = this.#follower.catchUp(extent);
+		const isCurrent = this.#updater.catchUp(extent);
 		return () => !this.isDiskFailing && isCurrent();
 	}
 
-	/** See `MirrorFollower.scanNowIfNeeded`. */
+	/** See `MirrorUpdater.scanNowIfNeeded`. */
 	scanNowIfNeeded(): void {
-		this.#follower.scanNowIfNeeded();
+		this.#updater.scanNowIfNeeded();
 	}
 
 	/** See `MirrorStore.whileFrozen`. */
 	async whileFrozen<T>(use: () => Promise<T>): Promise<T> {
-		return this.#follower.whileFrozen(use);
+		return this.#updater.whileFrozen(use);
 	}
 
 	/** Requests a full scan, for changes that no journal may show. */
 	requestFullScan(): void {
-		this.#follower.queueRemoteChanges([{path: null}]);
+		this.#updater.queueRemoteChanges([{path: null}]);
 	}
 
 	/**
@@ -324,18 +324,18 @@ export class Mirror {
 	tick(agreed: boolean, nodes: number, isFullyConnected: boolean): void {
 		const node = this.#node();
 		const {current} = node;
-		this.#follower.cluster = {nodes, slowdown: node.scaleInterval(1)};
+		this.#updater.cluster = {nodes, slowdown: node.scaleInterval(1)};
 		this.#overlay.quota.setUsageKnown(this.#getMetadata() !== undefined && this.obstacle === undefined);
 		this.#isAgreed = agreed && current?.set !== undefined && node.state !== undefined;
 		const servers = this.#isAgreed && isFullyConnected ? current?.set?.servers.length : undefined;
-		this.#follower.observeConnections(current?.generation ?? 0, servers ?? 0);
+		this.#updater.observeConnections(current?.generation ?? 0, servers ?? 0);
 		if (!this.#isAgreed || current?.set === undefined) return;
 		// Checks pause without a verified mount, and the interval gets shorter when an idle node is used.
 		if (node.ports.now() >= this.#checkEndedMs + node.scaleInterval(CHECK_EVERY_MS)) this.#checks.wake();
 		const {generation, set} = current;
 		if (generation === this.#followed) return;
 		const follow = (): void => {
-			if (!this.#isStopped) this.#follower.follow(current, formatLineageId(set));
+			if (!this.#isStopped) this.#updater.follow(current, formatLineageId(set));
 		};
 		// The first basis requires a scan that starts after it, so an earlier scan would have to be repeated.
 		this.#afterCheck = this.#followed === 0 ? follow : undefined;
@@ -346,7 +346,7 @@ export class Mirror {
 	/** Finds out whether the mirror is current, at a cost that does not depend on the tree. Never rejects. */
 	async #check(): Promise<void> {
 		const {readBasis, readJournals} = this.#options;
-		const [finish, basis] = [this.#follower.beginCheck(), this.#basis];
+		const [finish, basis] = [this.#updater.beginCheck(), this.#basis];
 		this.#checkEndedMs = Infinity;
 		try {
 			const {scanStamp, syncEpoch, isIdle} = await readBasis();
@@ -365,10 +365,10 @@ export class Mirror {
 
 	/** Returns the mirror's section of the status report. */
 	report(nowMs = Date.now()): StatusReport['mirror'] {
-		const {problem, unreadable, scanMs: lookMs} = this.#follower;
+		const {problem, unreadable, scanMs: lookMs} = this.#updater;
 		const metadata = this.#getMetadata();
 		return {
-			serving: this.#follower.isServed,
+			serving: this.#updater.isServed,
 			checkedAt: metadata === undefined ? null : new Date(metadata.checkedMs).toISOString(),
 			updatedAt: metadata === undefined ? null : new Date(metadata.updatedMs).toISOString(),
 			ageSeconds:
@@ -377,7 +377,7 @@ export class Mirror {
 			bytes: metadata?.bytes ?? 0,
 			quiet: metadata?.quiet ?? false,
 			// A restart would make the marked files unreadable. Waiting for the mark of an unreadable file would be in vain.
-			complete: this.#follower.isComplete && (unreadable > 0 || this.#marks.isEmpty),
+			complete: this.#updater.isComplete && (unreadable > 0 || this.#marks.isEmpty),
 			unreadable,
 			lookMs,
 			problem: problem ?? null,
@@ -388,7 +388,7 @@ export class Mirror {
 	async archive(): Promise<void> {
 		this.#followed = 0;
 		this.#afterCheck = undefined;
-		const archived = this.#follower.archive();
+		const archived = this.#updater.archive();
 		this.serveMount();
 		await archived;
 	}
@@ -399,8 +399,8 @@ export class Mirror {
 		// A check may hang in the mount.
 		void this.#checks.stop();
 		// After the next start, the files that are still marked are unreadable until there is a quorum.
-		if (!this.#follower.isServed && !this.#marks.isEmpty) {
-			this.#follower.catchUp();
+		if (!this.#updater.isServed && !this.#marks.isEmpty) {
+			this.#updater.catchUp();
 			const schedule = {
 				intervalMs: times.markPollMs,
 				timeoutMs: times.markWaitMs,
@@ -410,11 +410,11 @@ export class Mirror {
 		}
 		this.#marks.stop();
 		this.#commits.stop();
-		await this.#follower.stop();
+		await this.#updater.stop();
 	}
 
 	#getMetadata(): MirrorMetadata | undefined {
 		const set = this.#node().state?.set;
-		return set && this.#follower.getMetadata(formatLineageId(set));
+		return set && this.#updater.getMetadata(formatLineageId(set));
 	}
 }

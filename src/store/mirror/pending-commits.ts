@@ -36,8 +36,8 @@ export const readPendingCommits = (mirrorDirectory: string): Map<BytePath, strin
 	}
 };
 
-/** The subset of `MirrorFollower` that shows when a path can leave the list. */
-interface CommitFollower {
+/** The subset of `MirrorUpdater` that shows when a path can leave the list. */
+interface CommitUpdater {
 	catchUp(extent: 'readable'): () => boolean;
 	listOutdatedPaths(): readonly BytePath[] | undefined;
 	flush(): Promise<void>;
@@ -46,7 +46,7 @@ interface CommitFollower {
 /** Maintains the list, on the main thread. */
 export class PendingCommits {
 	readonly #file: string;
-	readonly #follower: CommitFollower;
+	readonly #updater: CommitUpdater;
 	readonly #states: Map<BytePath, string>;
 	#savedStates: ReadonlyMap<BytePath, string>;
 	readonly #writeLock = pLimit(1);
@@ -54,12 +54,12 @@ export class PendingCommits {
 	#isSaved = true;
 	#isApplied: (() => boolean) | undefined;
 
-	constructor(mirrorDirectory: string, follower: CommitFollower, tasks: TaskRunner) {
+	constructor(mirrorDirectory: string, updater: CommitUpdater, tasks: TaskRunner) {
 		this.#file = getListPath(mirrorDirectory);
-		this.#follower = follower;
+		this.#updater = updater;
 		this.#states = readPendingCommits(mirrorDirectory);
 		this.#savedStates = new Map(this.#states);
-		if (this.#states.size > 0) this.#isApplied = follower.catchUp('readable');
+		if (this.#states.size > 0) this.#isApplied = updater.catchUp('readable');
 		this.#task = tasks.run(
 			'track the transactions in the mirror',
 			{atLeastEveryMs: () => (this.#states.size > 0 ? POLL_MS : Infinity), pauseMs: POLL_MS},
@@ -72,7 +72,7 @@ export class PendingCommits {
 		void this.#task.stop();
 	}
 
-	/** Adds the paths of a transaction's records, which must already be queued for the follower. */
+	/** Adds the paths of a transaction's records, which must already be queued for the updater. */
 	add(records: readonly JournalRecord[]): void {
 		if (records.length === 0) return;
 		for (const {operation, path, to, after} of records)
@@ -81,7 +81,7 @@ export class PendingCommits {
 				REMOVAL_OPERATIONS.has(operation) ? '' : describeEntryState(after),
 			);
 		this.#saveSoon();
-		this.#isApplied = this.#follower.catchUp('readable');
+		this.#isApplied = this.#updater.catchUp('readable');
 		this.#task.wake();
 	}
 
@@ -113,7 +113,7 @@ export class PendingCommits {
 		);
 	}
 
-	/** The follower calls `save` before it replaces an entry, and reports the error then. */
+	/** The updater calls `save` before it replaces an entry, and reports the error then. */
 	#saveSoon(): void {
 		this.#isSaved = false;
 		this.save().catch(() => undefined);
@@ -121,14 +121,14 @@ export class PendingCommits {
 
 	async #removeApplied(): Promise<void> {
 		const isApplied = this.#isApplied;
-		const listed = isApplied?.() === true ? this.#follower.listOutdatedPaths() : undefined;
+		const listed = isApplied?.() === true ? this.#updater.listOutdatedPaths() : undefined;
 		if (listed === undefined) return;
 		const outdated = new Set(listed);
 		const applied = [...this.#states.keys()].filter(
 			path => ![path, ...listAncestors(path)].some(each => outdated.has(each)),
 		);
 		if (applied.length === 0) return;
-		await this.#follower.flush();
+		await this.#updater.flush();
 		// Another transaction may have changed these paths meanwhile.
 		if (this.#isApplied !== isApplied) return;
 		for (const path of applied) this.#states.delete(path);

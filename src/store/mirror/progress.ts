@@ -15,7 +15,7 @@ type ScanReason = 'behind' | 'distrusted';
 /** Whether a queue position is at or after another. Positions wrap at 32 bits. */
 const isAtOrAfter = (position: number, other: number): boolean => ((position - other) | 0) >= 0;
 
-/** The follower's positions in the `DirtyQueue`, and its reasons for a full scan. */
+/** The updater's positions in the `DirtyQueue`, and its reasons for a full scan. */
 export class MirrorProgress {
 	readonly #ring: DirtyQueue;
 	/** Each reason has a token for its latest occurrence, because only a scan that starts afterwards clears it. */

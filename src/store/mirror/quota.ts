@@ -149,7 +149,7 @@ export class TreeQuota {
 	}
 
 	/**
-	 * Call before the follower applies the queued changes.
+	 * Call before the updater applies the queued changes.
 	 * @returns A function to call afterwards, with the mirror's contents and whether every file could be read.
 	 */
 	beginMirrorUpdate(): (

@@ -1,12 +1,12 @@
-/** Decides when the follower scans the mount. */
+/** Decides when the updater scans the mount. */
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type Clock} from '../../system/util/wait.ts';
 
-/** A client usually makes several changes in a row, so the follower waits for a pause of this length, up to a limit. */
+/** A client usually makes several changes in a row, so the updater waits for a pause of this length, up to a limit. */
 const DEBOUNCE_MS = 100;
 const DEBOUNCE_MAX_MS = 500;
 /**
- * Under continuous changes, the follower is active for at most 1/UPDATE_SHARE of the time, because it competes with
+ * Under continuous changes, the updater is active for at most 1/UPDATE_SHARE of the time, because it competes with
  * users for the servers. The pause is capped at COOLDOWN_MAX_MS: if quorum is lost, changes made during it are missing
  * from the mirror.
  */
@@ -44,7 +44,7 @@ export interface ClusterScale {
 const getCooldownEndMs = (startMs: number, endMs: number, maxMs = COOLDOWN_MAX_MS): number =>
 	endMs + Math.min(maxMs, (endMs - startMs) * (UPDATE_SHARE - 1));
 
-/** Rate-limits the follower, balancing the mirror's freshness against the load on users. Times are by the given clock. */
+/** Rate-limits the updater, balancing the mirror's freshness against the load on users. Times are by the given clock. */
 export class ScanSchedule {
 	readonly #clock: Clock;
 	readonly #scanEveryMs: number;
@@ -87,7 +87,7 @@ export class ScanSchedule {
 
 	/**
 	 * Returns when the queued changes should be applied. A reader that waits ends any cooldown, because it loads the
-	 * servers more than the follower does.
+	 * servers more than the updater does.
 	 * @param head The queue's position, which shows whether changes are still arriving.
 	 * @param urgency `awaited` if a reader waits for a change; otherwise `local` if one was made or seen on this node.
 	 */

@@ -56,8 +56,8 @@ export const readSeenMarks = (mirrorDirectory: string): ((key: bigint) => boolea
 	return key => keys.has(key) || keys.has(EVERYTHING);
 };
 
-/** The subset of `MirrorFollower` that shows when a mark can be removed. */
-interface MarkFollower {
+/** The subset of `MirrorUpdater` that shows when a mark can be removed. */
+interface MarkUpdater {
 	hasMirrored(position: number, location: ChangeLocation | undefined): boolean;
 }
 
@@ -73,7 +73,7 @@ interface MarkState {
 export class SeenMarks {
 	readonly #file: string;
 	readonly #queue: DirtyQueue;
-	readonly #follower: MarkFollower;
+	readonly #updater: MarkUpdater;
 	readonly #marks = new Map<bigint, MarkState>();
 	/** The content that the file should have, and the offsets of the pages in which it differs. */
 	readonly #keys = new BigUint64Array(MARKS_MAX);
@@ -82,10 +82,10 @@ export class SeenMarks {
 	readonly #task: Task;
 	#isNameSynced = false;
 
-	constructor(mirrorDirectory: string, queue: DirtyQueue, follower: MarkFollower, tasks: TaskRunner) {
+	constructor(mirrorDirectory: string, queue: DirtyQueue, updater: MarkUpdater, tasks: TaskRunner) {
 		this.#file = getMarksPath(mirrorDirectory);
 		this.#queue = queue;
-		this.#follower = follower;
+		this.#updater = updater;
 		for (const [slot, key] of readSlots(mirrorDirectory).entries()) {
 			if (key === 0n) continue;
 			// A torn write can leave a key in two slots.
@@ -159,7 +159,7 @@ export class SeenMarks {
 		for (const [key, mark] of this.#marks)
 			// A mark stays for one more run, because its change may not have completed.
 			if (mark.position === undefined) mark.position = head ??= this.#queue.endMarkEpoch();
-			else if (this.#follower.hasMirrored(mark.position, mark.location)) {
+			else if (this.#updater.hasMirrored(mark.position, mark.location)) {
 				this.#marks.delete(key);
 				this.#store(mark.slot, 0n);
 			}

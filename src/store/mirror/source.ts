@@ -1,5 +1,5 @@
 /**
- * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount.
+ * Reads the mount on behalf of the updater. Every call runs in libuv's pool and can hang with the mount.
  */
 import {crc32} from 'node:zlib';
 import {STAT_ATTEMPTS, mayBeStale} from '../../gluster/stale-attributes.ts';

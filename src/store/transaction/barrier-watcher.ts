@@ -4,7 +4,7 @@ import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {sleep} from '../../system/util/wait.ts';
-import {isRetryable} from '../journal/ports.ts';
+import {isRetryable} from '../availability.ts';
 import {
 	type Scope,
 	BARRIER_CHECK_MS,

@@ -8,11 +8,11 @@ import {
 	toBytePath,
 	joinPath,
 } from '../../system/util/byte-path.ts';
-import {toScannedFile} from '../backup/scan.ts';
+import {toScannedFile} from '../tree/scan.ts';
 import {isErrno} from '../../system/posix/errno.ts';
 import {lookUp} from '../mirror/source.ts';
 import {listNames} from '../mirror/store.ts';
-import {MirrorTree, type ProvedMirror} from '../mirror/tree-reader.ts';
+import {MirrorTree, type ProvedMirror} from '../tree/reader.ts';
 import {METADATA_DIRECTORY} from '../lease/protocol.ts';
 import {compileExclusions, type IsExcluded} from './exclusions.ts';
 import {formatStamp, type TransactionRequest, isUnmanaged} from './manifest.ts';

@@ -8,7 +8,7 @@ import {
 	assumeBytePath,
 	getBaseName,
 } from '../../system/util/byte-path.ts';
-import {type ScannedFile} from '../backup/scan.ts';
+import {type ScannedFile} from '../tree/scan.ts';
 import {type XattrList} from '../history/events.ts';
 import {type FileState, type TransactionNote} from '../journal/format.ts';
 

@@ -16,7 +16,7 @@ import {
 	assumeBytePath,
 	getBaseName,
 } from '../../system/util/byte-path.ts';
-import {isRetryable} from '../journal/ports.ts';
+import {isRetryable} from '../availability.ts';
 import {statAt, buildFdPath, readXattrsAt, isGone} from '../mirror/source.ts';
 import {REMOVED, TransactionDirectory} from './directory.ts';
 import {

@@ -22,7 +22,7 @@ import {
 	assumeBytePath,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {fullPath} from '../backup/scan.ts';
+import {fullPath} from '../tree/scan.ts';
 import {type ContentChange, describeContent, type XattrList} from '../history/events.ts';
 import {statAt, buildFdPath, readXattrsAt} from '../mirror/source.ts';
 import {TransactionDirectory} from './directory.ts';

@@ -11,12 +11,11 @@ import {createIdentity, GrantClient, type GrantSession} from '../../../src/grant
 import {GatewayConnection} from '../../../src/grants/connection.ts';
 import {type Credential} from '../../../src/grants/credential.ts';
 import {GRANT_ENDPOINTS, type GrantHandlers} from '../../../src/grants/endpoints.ts';
-import {DisclosedError} from '../../../src/grants/grant.ts';
 import {type MemberContact} from '../../../src/grants/protocol.ts';
 import {toAuditLines} from '../../../src/grants/records.ts';
 import {generateHolderKey, redeemToken} from '../../../src/grants/redeem.ts';
 import {CURRENT_FOR_MS} from '../../../src/grants/registry.ts';
-import {HekafsError} from '../../../src/system/errors.ts';
+import {HekafsError, DisclosedError} from '../../../src/system/errors.ts';
 import {type Clock, pollUntil, realClock, unrefClock} from '../../../src/system/util/wait.ts';
 import {startGateway} from '../../support/grant-gateway.ts';
 import {createPeerClient, memberCredentials, NODE_A, NODE_B, NODE_C} from '../../support/http-node.ts';

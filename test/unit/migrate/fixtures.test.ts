@@ -15,10 +15,10 @@ import {bindBackingCalls, openBacking} from '../../../src/system/backing/backing
 import {STORED_DATA_FILE, type StoredData, unpackFixture} from '../../../native-tests/migrate/fixtures.ts';
 import {type Release, RELEASES} from '../../../native-tests/support/daemon/old-build.ts';
 import {DEFAULT_TIMEOUT_MS} from '../../../native-tests/support/wait-for.ts';
-import {readMirror} from '../../../src/store/backup/read-tree.ts';
+import {readMirror} from '../../../src/store/tree/read-tree.ts';
 import {writeCheckpoint} from '../../../src/store/history/checkpoint.ts';
 import {applyPurges} from '../../../src/store/history/purge.ts';
-import {readJournals} from '../../../src/store/journal/follower.ts';
+import {readJournals} from '../../../src/store/journal/tailer.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {testWith} from '../../support/privileged.ts';
 

@@ -7,7 +7,7 @@ import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import ava, {type ExecutionContext} from 'ava';
 import {type ControlRequest} from '../../../../src/cluster/api/control-endpoints.ts';
-import {type HookReport} from '../../../../src/cluster/hook-reports.ts';
+import {type HookReport} from '../../../../src/delivery/rollout/hook-reports.ts';
 import {FRAME_MAX_BYTES} from '../../../../src/store/journal/format.ts';
 import {NODE_A, recordingControl, REPORT, startNode} from '../../../support/http-node.ts';
 

@@ -18,7 +18,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {writeArchive} from '../../../../src/store/backup/archive.ts';
-import {fullPath} from '../../../../src/store/backup/scan.ts';
+import {fullPath} from '../../../../src/store/tree/scan.ts';
 import {restoreQuarantined} from '../../../../src/cli/maintain/quarantine.ts';
 import {type QuarantineItem} from '../../../../src/repair/quarantine/quarantine-item.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';

@@ -7,7 +7,7 @@ import {HistoryQueries} from '../../../../src/cluster/api/history-queries.ts';
 import {type PastTreeLine, type PlanHost} from '../../../../src/deploy/plan/host.ts';
 import {planPastRestore} from '../../../../src/deploy/plan/past-plan.ts';
 import {type InodeChange} from '../../../../src/store/history/events.ts';
-import {DirectoryReader} from '../../../../src/store/mirror/tree-reader.ts';
+import {DirectoryReader} from '../../../../src/store/tree/reader.ts';
 import {at, createQuerySources, directory, entry, file} from '../../../support/history-events.ts';
 
 const own = (change: InodeChange): InodeChange => ({

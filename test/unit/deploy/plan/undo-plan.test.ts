@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import test from 'ava';
 import {type Proposal} from '../../../../src/deploy/plan/proposal.ts';
 import {prepareRollback} from '../../../../src/deploy/plan/undo-plan.ts';
-import {scanTree} from '../../../../src/store/backup/scan.ts';
+import {scanTree} from '../../../../src/store/tree/scan.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
 import {makeScratch, toPaths} from '../../../support/follower-trees.ts';
 

@@ -4,7 +4,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
 import {validateProposedTree, WITHHELD} from '../../../../src/deploy/plan/validate-proposal.ts';
-import {DirectoryReader} from '../../../../src/store/mirror/tree-reader.ts';
+import {DirectoryReader} from '../../../../src/store/tree/reader.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {prepare} from '../../../support/apply-plans.ts';
 

@@ -12,7 +12,7 @@ import {type ReadReply, receiveTree} from '../../../../src/grants/deployer/sourc
 import {type Grant} from '../../../../src/grants/grant.ts';
 import {LARGEST_SOURCE} from '../../../../src/store/backup/size-limits.ts';
 import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
-import {DirectoryReader} from '../../../../src/store/mirror/tree-reader.ts';
+import {DirectoryReader} from '../../../../src/store/tree/reader.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';

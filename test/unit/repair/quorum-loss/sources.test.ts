@@ -10,7 +10,7 @@ import {archiveSource, readDirectory, scanSource} from '../../../../src/repair/q
 import {Recovery, type RecoveryOptions} from '../../../../src/repair/quorum-loss/recovery.ts';
 import {identifyArchived, surveySources} from '../../../../src/repair/quorum-loss/sources.ts';
 import {requireSpace} from '../../../../src/repair/quorum-loss/space.ts';
-import {toScannedFile} from '../../../../src/store/backup/scan.ts';
+import {toScannedFile} from '../../../../src/store/tree/scan.ts';
 import {systemError} from '../../../../src/system/posix/errno.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {ScratchMirror} from '../../../support/scratch-mirror.ts';

@@ -6,7 +6,7 @@ import {
 	planRestore,
 	type DigestedTree,
 } from '../../../../src/store/backup/restore-plan.ts';
-import {type FileKind} from '../../../../src/store/backup/scan.ts';
+import {type FileKind} from '../../../../src/store/tree/scan.ts';
 import {pathMap} from '../../../support/path-map.ts';
 
 test('derives the compression from the extension, and rejects file@version', t => {

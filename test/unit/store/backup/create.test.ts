@@ -9,8 +9,8 @@ import {
 	type CreateBackupOptions,
 	type WrittenBackup,
 } from '../../../../src/store/backup/create.ts';
-import {readDirectory, readMirror, readTree} from '../../../../src/store/backup/read-tree.ts';
-import {DirectoryReader, ProvedTree, type TreeEntry} from '../../../../src/store/mirror/tree-reader.ts';
+import {readDirectory, readMirror, readTree} from '../../../../src/store/tree/read-tree.ts';
+import {DirectoryReader, ProvedTree, type TreeEntry} from '../../../../src/store/tree/reader.ts';
 import {describeError} from '../../../../src/system/errors.ts';
 import {type FileRecord, RECORD_XATTR} from '../../../../src/store/mirror/record.ts';
 import {readRecordAt, setRecord} from '../../../../src/store/mirror/store.ts';

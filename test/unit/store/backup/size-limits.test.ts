@@ -9,7 +9,7 @@ import {scanSource} from '../../../../src/deploy/plan/apply-scan.ts';
 import {readExclusions} from '../../../../src/deploy/plan/exclusions.ts';
 import {copyEntry} from '../../../../src/store/backup/copy-entry.ts';
 import {addDigests} from '../../../../src/store/backup/restore.ts';
-import {scanTree} from '../../../../src/store/backup/scan.ts';
+import {scanTree} from '../../../../src/store/tree/scan.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 
 const {signal} = new AbortController();

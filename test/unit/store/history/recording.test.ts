@@ -35,7 +35,7 @@ import {
 	type HistoryWriterOptions,
 	measureChange,
 } from '../../../../src/store/history/writer.ts';
-import {type ProvedMirror} from '../../../../src/store/mirror/tree-reader.ts';
+import {type ProvedMirror} from '../../../../src/store/tree/reader.ts';
 import {createGateBuffer, Gate} from '../../../../src/membership/gate.ts';
 import {type Generation} from '../../../../src/membership/ids.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';

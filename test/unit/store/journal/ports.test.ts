@@ -1,7 +1,7 @@
 /** Reading the journal waits for the mount after startup, and gives a remedy without quorum. */
 import test from 'ava';
 import {describeError, HekafsError} from '../../../../src/system/errors.ts';
-import {whenReadable} from '../../../../src/store/journal/ports.ts';
+import {whenReadable} from '../../../../src/store/availability.ts';
 import {MemoryJournal} from '../../../support/memory-journal.ts';
 
 const soon = (): number => performance.now() + 10_000;

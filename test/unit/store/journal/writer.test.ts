@@ -1,6 +1,6 @@
 /** Writing and reading journals: a failed append loses nothing, records are delivered once, and gaps are shown. */
 import test from 'ava';
-import {JournalFollower} from '../../../../src/store/journal/follower.ts';
+import {JournalTailer} from '../../../../src/store/journal/tailer.ts';
 import {JournalWriter} from '../../../../src/store/journal/writer.ts';
 import {
 	filterLines,
@@ -9,8 +9,8 @@ import {
 	toLogLines,
 	type LogLine,
 	mergeLines,
-	escapePath,
 } from '../../../../src/store/journal/log.ts';
+import {escapePath} from '../../../../src/system/util/display-path.ts';
 import {
 	encodeRecord,
 	type SegmentItem,
@@ -58,12 +58,12 @@ const createWriter = (
 
 const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, SegmentItem[]>> => {
 	const entries = new Map<NodeUuid, SegmentItem[]>();
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (node, read) => entries.set(node, [...(entries.get(node) ?? []), ...read]),
 	});
-	await follower.tick();
+	await tailer.tick();
 	return entries;
 };
 
@@ -167,7 +167,7 @@ test('delivers the unwritten records of killed runs once, before the unclean shu
 	await killed.writer.flush();
 	t.is(killed.state.released, 1, 'unwritten records are not released');
 	const delivered: SegmentItem[] = [];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (_node, entries) => delivered.push(...entries),
@@ -175,13 +175,13 @@ test('delivers the unwritten records of killed runs once, before the unclean shu
 	// The killed run started a segment for its last record, and died before releasing the others.
 	killed.push(makeJournalRecord(4));
 	files.files.set(`${getJournalDirectory(NODE)}/${segmentName(4, [])}`, Buffer.alloc(0));
-	await follower.tick();
+	await tailer.tick();
 	const next = createWriter(files, {cleanly: false, start: 2000});
 	next.push(...[1, 2, 3, 4, 1001, 2001].map(counter => makeJournalRecord(counter)));
 	await next.writer.flush();
 	t.is(next.state.released, 6);
-	await follower.tick();
-	await follower.tick();
+	await tailer.tick();
+	await tailer.tick();
 	t.deepEqual(
 		toLogLines(NODE, delivered).map(line => (line.kind === 'record' ? line.record.counter : line.kind)),
 		[1, 2, 3, 4, 'cut-off', 1001, 'cut-off', 2001],
@@ -266,25 +266,25 @@ test('a busy path and its temporary files evict only their own records from the 
 	t.deepEqual(problems, []);
 });
 
-test('follower: reads each appended entry once, including entries from a new node', async t => {
+test('tailer: reads each appended entry once, including entries from a new node', async t => {
 	const files = new MemoryJournal();
 	const {writer, push} = createWriter(files);
 	const read: number[] = [];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (_, entries) => read.push(...countersIn(entries)),
 	});
-	await follower.tick();
+	await tailer.tick();
 	for (let i = 1; i <= 30; i++) {
 		push(
 			makeJournalRecord(i, {path: Buffer.alloc(4000)}),
 			makeJournalRecord(1000 + i, {path: Buffer.alloc(20_000)}),
 		);
 		await writer.flush();
-		await follower.tick();
+		await tailer.tick();
 	}
-	for (let i = 0; i < 5; i++) await follower.tick();
+	for (let i = 0; i < 5; i++) await tailer.tick();
 	t.deepEqual(
 		read.toSorted((a, b) => a - b),
 		[...Array.from({length: 30}, (_, i) => i + 1), ...Array.from({length: 30}, (_, i) => 1001 + i)],
@@ -292,13 +292,13 @@ test('follower: reads each appended entry once, including entries from a new nod
 	t.true([...files.files.keys()].every(path => path.startsWith(getJournalDirectory(NODE))));
 });
 
-test('follower: reports damage to any byte of a frame, and reads the records after it', async t => {
+test('tailer: reports damage to any byte of a frame, and reads the records after it', async t => {
 	const frameBytes = 8 + encodeRecord(makeJournalRecord(2)).length;
 	for (let at = 1; at <= frameBytes; at++) {
 		const files = new MemoryJournal();
 		const {writer, push} = createWriter(files);
 		const read: Array<number | 'damage'> = [];
-		const follower = new JournalFollower({
+		const tailer = new JournalTailer({
 			files: () => files,
 			onlyOnce: () => false,
 			onEntries: (_, entries) => read.push(...countersIn(entries)),
@@ -308,11 +308,11 @@ test('follower: reports damage to any byte of a frame, and reads the records aft
 		await writer.flush();
 		const segment = [...files.files.values()][0]!;
 		segment[segment.length - at]! ^= 0x80;
-		await follower.readToEnd();
-		await follower.readToEnd();
+		await tailer.readToEnd();
+		await tailer.readToEnd();
 		push(makeJournalRecord(3));
 		await writer.flush();
-		await follower.tick();
+		await tailer.tick();
 		t.deepEqual(read, [1, 'damage', 3], `byte ${at} from the end`);
 	}
 });
@@ -322,7 +322,7 @@ const followTwoWriters = () => {
 	const files = new MemoryJournal();
 	const writers = [1, 2].map(i => createWriter(files, {node: uuidOf(i)}));
 	const read: number[] = [];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		now: () => writers[0]!.state.nowMs,
 		onlyOnce: () => false,
@@ -334,25 +334,25 @@ const followTwoWriters = () => {
 		await writer.flush(false);
 	};
 	const countTouches = async (): Promise<number> => Number((await files.readTimes()).mtime);
-	return {files, writers, read, follower, advance, write, countTouches};
+	return {files, writers, read, tailer, advance, write, countTouches};
 };
 
-test('follower: finds a periodic append without a touch, however late it polls, and then stops reading', async t => {
-	const {files, read, follower, advance, write, countTouches} = followTwoWriters();
+test('tailer: finds a periodic append without a touch, however late it polls, and then stops reading', async t => {
+	const {files, read, tailer, advance, write, countTouches} = followTwoWriters();
 	await write(1);
-	await follower.tick();
+	await tailer.tick();
 	advance(times.periodicMs - 1);
-	await follower.tick();
+	await tailer.tick();
 	await write(2);
 	advance(10 * times.periodicMs);
-	await follower.tick();
+	await tailer.tick();
 	t.deepEqual([read, await countTouches()], [[1, 2], 1]);
 	advance(times.periodicMs);
 	files.readCount = 0;
-	for (let i = 0; i < 5; i++) await follower.tick();
+	for (let i = 0; i < 5; i++) await tailer.tick();
 	t.is(files.readCount, 1);
 	await write(3);
-	await follower.tick();
+	await tailer.tick();
 	t.deepEqual([read, await countTouches()], [[1, 2, 3], 2]);
 });
 
@@ -373,30 +373,30 @@ test('touches after an append that ends too late, after a failed touch, and once
 	t.is(await countTouches(), 4);
 });
 
-test('follower: fast polls read one active journal each, in turn', async t => {
-	const {files, writers, read, follower, advance, write} = followTwoWriters();
+test('tailer: fast polls read one active journal each, in turn', async t => {
+	const {files, writers, read, tailer, advance, write} = followTwoWriters();
 	for (const [i, writer] of writers.entries()) await write(1 + i, writer);
-	await follower.tick();
+	await tailer.tick();
 	for (const [i, writer] of writers.entries()) await write(3 + i, writer);
 	files.readCount = 0;
 	for (let i = 0; i < 2; i++) {
 		advance(100);
-		await follower.tick(true);
+		await tailer.tick(true);
 	}
 	t.deepEqual([read, files.readCount], [[1, 2, 3, 4], 2]);
 });
 
-test('follower: a sweep finds the records of a node that has died before its touch', async t => {
-	const {files, read, follower, write} = followTwoWriters();
-	await follower.tick();
+test('tailer: a sweep finds the records of a node that has died before its touch', async t => {
+	const {files, read, tailer, write} = followTwoWriters();
+	await tailer.tick();
 	files.touch = async () => Promise.reject(new Error('no quorum'));
 	await write(1);
 	let ticks = 0;
-	for (; read.length === 0 && ticks < 1000; ticks++) await follower.tick();
+	for (; read.length === 0 && ticks < 1000; ticks++) await tailer.tick();
 	t.is(ticks, 100);
 });
 
-test('follower: does no more idle reads in a large cluster than in a small one', async t => {
+test('tailer: does no more idle reads in a large cluster than in a small one', async t => {
 	const countIdleReads = async (nodes: number): Promise<number> => {
 		const files = new MemoryJournal();
 		for (let i = 1; i <= nodes; i++) {
@@ -405,37 +405,37 @@ test('follower: does no more idle reads in a large cluster than in a small one',
 			await writer.flush();
 		}
 		let nowMs = 0;
-		const follower = new JournalFollower({
+		const tailer = new JournalTailer({
 			files: () => files,
 			now: () => (nowMs += times.periodicMs),
 			onlyOnce: () => false,
 			onEntries: () => undefined,
 		});
-		for (let i = 0; i < 2; i++) await follower.tick();
+		for (let i = 0; i < 2; i++) await tailer.tick();
 		const before = files.readCount;
-		for (let i = 0; i < 6000; i++) await follower.tick();
+		for (let i = 0; i < 6000; i++) await tailer.tick();
 		return files.readCount - before;
 	};
 	t.is(await countIdleReads(50), await countIdleReads(4));
 });
 
-test('follower: stays idle while no journal exists', async t => {
+test('tailer: stays idle while no journal exists', async t => {
 	const files = new MemoryJournal();
 	let listings = 0;
 	files.listCached = async () => Promise.resolve(listings++).then(() => []);
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: () => undefined,
 	});
-	for (let i = 0; i < 10; i++) await follower.tick();
+	for (let i = 0; i < 10; i++) await tailer.tick();
 	t.is(listings, 1);
 });
 
-test('follower: finds the first record of a node in the next fast poll', async t => {
+test('tailer: finds the first record of a node in the next fast poll', async t => {
 	const files = new MemoryJournal();
 	const read: number[] = [];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (_, entries) => read.push(...countersIn(entries)),
@@ -444,17 +444,17 @@ test('follower: finds the first record of a node in the next fast poll', async t
 		const {writer, push} = createWriter(files, {node: uuidOf(i)});
 		push(makeJournalRecord(i));
 		await writer.flush();
-		await follower.tick(true);
+		await tailer.tick(true);
 		t.is(read.at(-1), i);
 	}
 });
 
-/** A follower of a healed cluster that has read the first record of one writer. */
+/** A tailer of a healed cluster that has read the first record of one writer. */
 const startFollowing = async () => {
 	const files = new MemoryJournal();
 	const {writer, push} = createWriter(files);
 	const [read, cluster] = [new Array<number>(), {isHealed: true}];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => files,
 		isHealed: () => cluster.isHealed,
 		onlyOnce: () => false,
@@ -465,42 +465,42 @@ const startFollowing = async () => {
 		await writer.flush();
 	};
 	await write(1);
-	await follower.tick();
-	return {files, writer, write, follower, read, cluster};
+	await tailer.tick();
+	return {files, writer, write, tailer, read, cluster};
 };
 
-test('follower: an append costs one read and no listing', async t => {
-	const {files, write, follower, read} = await startFollowing();
+test('tailer: an append costs one read and no listing', async t => {
+	const {files, write, tailer, read} = await startFollowing();
 	files.listCached = async () => Promise.reject(new Error('unexpected listing'));
 	files.readCount = 0;
 	await write(2);
-	await follower.tick();
+	await tailer.tick();
 	t.deepEqual([read, files.readCount], [[1, 2], 1]);
 });
 
-test('follower: revalidates a segment for a proof, before leaving it, and while a server is unhealed', async t => {
-	const {files, writer, write, follower, read, cluster} = await startFollowing();
+test('tailer: revalidates a segment for a proof, before leaving it, and while a server is unhealed', async t => {
+	const {files, writer, write, tailer, read, cluster} = await startFollowing();
 	const readTails = files.readTails.bind(files);
 	// The open descriptor reads a replica that misses all appends.
 	files.readTails = async (parent, tails, maxBytes) =>
 		tails[0]!.revalidate || tails[0]!.offset === 0 ? readTails(parent, tails, maxBytes) : [Buffer.alloc(0)];
 	await write(2);
-	await follower.readToEnd();
+	await tailer.readToEnd();
 	t.deepEqual(read, [1, 2]);
 	await write(3);
 	writer.closeSegment();
 	await write(4);
-	await follower.tick();
+	await tailer.tick();
 	await write(5);
-	await follower.tick();
+	await tailer.tick();
 	t.deepEqual(read, [1, 2, 3, 4]);
 	cluster.isHealed = false;
-	await follower.tick();
+	await tailer.tick();
 	t.deepEqual(read, [1, 2, 3, 4, 5]);
 });
 
-test('follower: a spurious ENOENT fails a proof and skips no record, but a pruned segment is skipped', async t => {
-	const {files, writer, write, follower, read} = await startFollowing();
+test('tailer: a spurious ENOENT fails a proof and skips no record, but a pruned segment is skipped', async t => {
+	const {files, writer, write, tailer, read} = await startFollowing();
 	const [list, readAt] = [files.list.bind(files), files.readAt.bind(files)];
 	for (const counter of [2, 3, 4]) {
 		await write(counter);
@@ -510,11 +510,11 @@ test('follower: a spurious ENOENT fails a proof and skips no record, but a prune
 	for (const denied of [JOURNAL_DIRECTORY, getJournalDirectory(NODE), first]) {
 		files.list = async path => (path === denied ? null : list(path));
 		files.readAt = async (path, ...rest) => (path === denied ? null : readAt(path, ...rest));
-		await t.throwsAsync(follower.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'}, denied);
+		await t.throwsAsync(tailer.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'}, denied);
 	}
 	files.readAt = readAt;
 	files.files.delete(second!);
-	await follower.readToEnd();
+	await tailer.readToEnd();
 	t.deepEqual(read, [1, 2, 4]);
 });
 
@@ -615,19 +615,19 @@ test('counts the records that it drops while the journal cannot be written', asy
 test('reading to the end finds a new journal, and fails if nothing is mounted', async t => {
 	const state: {files: MemoryJournal | undefined} = {files: new MemoryJournal()};
 	const entries: SegmentItem[] = [];
-	const follower = new JournalFollower({
+	const tailer = new JournalTailer({
 		files: () => state.files,
 		onlyOnce: () => false,
 		onEntries: (_node, read) => void entries.push(...read),
 	});
-	await follower.tick();
+	await tailer.tick();
 	const {writer, push} = createWriter(state.files);
 	push(makeJournalRecord(1));
 	await writer.flush();
-	await follower.readToEnd();
+	await tailer.readToEnd();
 	t.deepEqual(countersIn(entries), [1]);
 	state.files = undefined;
-	await t.throwsAsync(follower.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'});
+	await t.throwsAsync(tailer.readToEnd(), {code: 'HEKAFS_MOUNT_LOST'});
 });
 
 test('a flush reports whether its records are written', async t => {

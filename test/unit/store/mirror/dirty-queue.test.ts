@@ -1,4 +1,4 @@
-/** The queue through which the serving threads report changes to the follower. */
+/** The queue through which the serving threads report changes to the updater. */
 import test from 'ava';
 import {DirtyQueue, createDirtyQueueBuffer} from '../../../../src/store/mirror/dirty-queue.ts';
 import {toBytePath} from '../../../../src/system/util/byte-path.ts';

@@ -1,4 +1,4 @@
-/** Applies random changes while the follower runs, with and without batches. A mirror that claims to be complete must equal the source. */
+/** Applies random changes while the updater runs, with and without batches. A mirror that claims to be complete must equal the source. */
 import * as fs from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
@@ -109,20 +109,20 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
 		const change = makeRandomChanger(mirror, random, held, log);
 		const faults = new Set<string>();
 		// With even seeds, the changes overlap with full scans.
-		const follower = mirror.follower({
+		const updater = mirror.updater({
 			...(seed % 2 === 0 && {scanEveryMs: 10}),
 			...(seed % 3 > 0 && {batches: makeFaultyBatches(mirror, new SeededRandom(seed), faults)}),
 		});
-		follower.follow({path: mirror.tree}, FILESYSTEM);
+		updater.follow({path: mirror.tree}, FILESYSTEM);
 		for (let round = 0; round < ROUNDS; round++) {
 			for (let burst = random.below(4); burst >= 0; burst--) {
 				for (let n = random.below(30); n >= 0; n--) change();
-				// A waiting reader makes the follower start at once.
-				if (seed % 4 < 2) follower.catchUp();
-				// Let changes arrive while the follower is working.
+				// A waiting reader makes the updater start at once.
+				if (seed % 4 < 2) updater.catchUp();
+				// Let changes arrive while the updater is working.
 				await delay(random.below(30));
 			}
-			await until('a complete mirror', () => follower.isComplete);
+			await until('a complete mirror', () => updater.isComplete);
 			log.push('complete');
 			t.deepEqual(mirror.describeMirror(), mirror.describeSource(), log.slice(-60).join('; '));
 		}

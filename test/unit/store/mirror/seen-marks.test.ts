@@ -21,9 +21,9 @@ const toMark = (name: string): SeenMark => ({
 const startMarks = (
 	t: ExecutionContext,
 	mirror: ScratchMirror,
-	follower: ConstructorParameters<typeof SeenMarks>[2],
+	updater: ConstructorParameters<typeof SeenMarks>[2],
 ) => {
-	const marks = new SeenMarks(mirror.directory, mirror.ring, follower, mirror.tasks);
+	const marks = new SeenMarks(mirror.directory, mirror.ring, updater, mirror.tasks);
 	t.teardown(() => marks.stop());
 	return marks;
 };
@@ -40,21 +40,21 @@ test('removes a mark only when the mirror has its change, and one of an earlier 
 	await earlier.save();
 	earlier.stop();
 
-	const follower = mirror.follower();
+	const updater = mirror.updater();
 	const asked: boolean[] = [];
 	const marks = startMarks(t, mirror, {
 		hasMirrored: (...args) => {
-			asked.push(follower.hasMirrored(...args));
+			asked.push(updater.hasMirrored(...args));
 			return asked.at(-1)!;
 		},
 	});
 	await until('a comparison', () => asked.length > 0);
 	t.deepEqual([asked[0], isMarked(mirror, 'earlier'), mirror.ring.lacksSeenChanges], [false, true, true]);
-	follower.follow({path: mirror.tree}, FILESYSTEM);
+	updater.follow({path: mirror.tree}, FILESYSTEM);
 	await until('the earlier mark is removed', () => !isMarked(mirror, 'earlier'));
 	t.false(mirror.ring.lacksSeenChanges);
 
-	await follower.whileFrozen(async () => {
+	await updater.whileFrozen(async () => {
 		mirror.write('conf', 'newer');
 		mirror.ring.noteName(Buffer.from('conf'));
 		marks.add([toMark('conf')]);

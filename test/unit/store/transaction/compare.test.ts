@@ -5,7 +5,7 @@ import {open} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {scanTree} from '../../../../src/store/backup/scan.ts';
+import {scanTree} from '../../../../src/store/tree/scan.ts';
 import {compareTree} from '../../../../src/store/transaction/compare.ts';
 import {formatStamp, type TransactionRequest} from '../../../../src/store/transaction/manifest.ts';
 import {type TransactionVolume} from '../../../../src/store/transaction/volume.ts';

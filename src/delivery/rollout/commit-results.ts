@@ -1,0 +1,117 @@
+/** Collects the results of this node's hooks for recent transactions and for a path's present content, for `--wait`. */
+import {LRUCache} from 'lru-cache';
+import {type JournalRecord} from '../../store/journal/format.ts';
+import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
+import {type HookTreeScan} from '../hooks/hook-scan.ts';
+import {Hooks} from '../hooks/hooks.ts';
+
+/** The number of deployments whose results are retained. */
+export const COMMITS_MAX = 64;
+
+export interface CommitHookResults {
+	isComplete: boolean;
+	/** In the order in which the runs have ended. `problem` is null for exit code 0. */
+	readonly results: Array<{readonly hook: string; readonly problem: string | null}>;
+	/** The hooks without a result so far. */
+	readonly pending: Set<Hooks['all'][number]>;
+}
+
+/** Relates the runs of hooks to transactions. */
+export class CommitResults {
+	/** Counts the records of transactions. A scan during which it changes may have seen a part of one. */
+	revision = 0;
+	/** The paths of the transactions that no scan has seen yet, by ID. */
+	readonly #unscanned = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
+	/** The paths of the queries that no scan has seen yet, by ID. */
+	readonly #queries = new LRUCache<string, BytePath>({max: COMMITS_MAX});
+	readonly #results = new LRUCache<string, CommitHookResults>({max: COMMITS_MAX});
+	#previous: HookTreeScan['files'] = new Map();
+
+	/** @returns Whether any record belongs to a transaction. */
+	addRecords(records: readonly JournalRecord[]): boolean {
+		const {revision} = this;
+		for (const {transaction, path, to} of records) {
+			if (transaction === undefined) continue;
+			this.revision++;
+			this.#unscanned.set(
+				transaction.id,
+				(this.#unscanned.get(transaction.id) ?? new Set<BytePath>()).add(toBytePath(to ?? path!)),
+			);
+		}
+		return revision !== this.revision;
+	}
+
+	/**
+	 * Asks whether the hooks have succeeded on the content that the next scan finds at and below a path.
+	 * @returns Whether the ID is new.
+	 */
+	addQuery(id: string, path: BytePath): boolean {
+		if (this.#queries.has(id) || this.#results.has(id)) return false;
+		this.#queries.set(id, path);
+		return true;
+	}
+
+	/** Call before the hooks receive a scan that includes all records so far. */
+	recordScan(hooks: Hooks['all'], files: HookTreeScan['files']): void {
+		for (const [id, changed] of this.#unscanned) {
+			// A pattern can reach a changed file, or lose one, through symbolic links.
+			const aliases = [...this.#previous, ...files].flatMap(([alias, {path}]) =>
+				alias !== path && (changed.has(path) || files.get(alias)?.path !== this.#previous.get(alias)?.path)
+					? [alias]
+					: [],
+			);
+			this.#collect(id, hooks, async hook => hook.observeNextRun([...changed, ...aliases]));
+		}
+		this.#unscanned.clear();
+		this.#previous = files;
+	}
+
+	/** The IDs and paths of the queries that wait for a scan. */
+	get queries(): ReadonlyMap<string, BytePath> {
+		return new Map(this.#queries);
+	}
+
+	/**
+	 * Call after the hooks have received a scan.
+	 * @param queries From before the scan, which may lack a later change.
+	 */
+	answerQueries(
+		queries: CommitResults['queries'],
+		hooks: Hooks['all'],
+		{files, linked}: Pick<HookTreeScan, 'files' | 'linked'>,
+	): void {
+		for (const [id, top] of queries) {
+			this.#queries.delete(id);
+			// A path that no longer resolves may have lost its target there.
+			const isLinked = [...linked].some(path => isWithin(path, top));
+			const isSelected = (alias: BytePath): boolean =>
+				isWithin(alias, top) || (files.has(alias) ? isWithin(files.get(alias)!.path, top) : isLinked);
+			this.#collect(id, hooks, async hook => hook.observeFiles(isSelected));
+		}
+	}
+
+	/** Runs hooks on demand, once for each ID. */
+	addRun(id: string, hooks: Hooks['all'], isForced: boolean, nowMs: number): void {
+		if (!this.#results.has(id)) this.#collect(id, hooks, async hook => hook.requestRun(isForced, nowMs));
+	}
+
+	/** Returns the results so far; undefined if no scan has seen the transaction or query. */
+	get(id: string): CommitHookResults | undefined {
+		return this.#results.get(id);
+	}
+
+	#collect(
+		id: string,
+		hooks: Hooks['all'],
+		observe: (hook: Hooks['all'][number]) => Promise<{readonly problem: string | undefined} | undefined>,
+	): void {
+		const outcome: CommitHookResults = {isComplete: false, results: [], pending: new Set(hooks)};
+		const runs = hooks.map(async hook => {
+			const result = await observe(hook);
+			outcome.pending.delete(hook);
+			if (result !== undefined) outcome.results.push({hook: hook.name, problem: result.problem ?? null});
+		});
+		void Promise.all(runs).then(() => (outcome.isComplete = true));
+		if (!this.#results.has(id)) this.#results.set(id, outcome);
+	}
+}

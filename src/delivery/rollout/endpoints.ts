@@ -1,0 +1,96 @@
+/** The requests that members and followers send about hooks and rollouts. The peer API and the gateway serve them. */
+import * as z from 'zod';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
+import {
+	followerListSchema,
+	followerQuestionSchema,
+	followerReportSchema,
+	hookResultsSchemas,
+	pathSchema,
+	turnRecordsSchema,
+	turnSchema,
+} from './protocol.ts';
+
+/** Entries of PEER_ENDPOINTS. */
+export const DELIVERY_ENDPOINTS = {
+	/** The results of the hooks that a transaction has triggered on this node. */
+	'/v1/peer/hook-results': {handler: 'deployments.getHookResults', ...hookResultsSchemas},
+	/** The results of this node's hooks for the content that `path` has at the first request with this `id`. */
+	'/v1/peer/hook-state': {handler: 'deployments.getHookState', ...hookResultsSchemas},
+	/** Runs a hook at the first request with this `id`, and reports its result. */
+	'/v1/peer/run-hook': {
+		handler: 'deployments.runHook',
+		request: z.object({id: z.string(), run: z.object({hook: z.string(), isForced: z.boolean()})}),
+		reply: hookResultsSchemas.reply,
+	},
+	/** This node's `TurnState` for a hook. With `claim`, the sender is about to run it. */
+	'/v1/peer/hook-turn': {
+		handler: 'deployments.getHookTurn',
+		request: z.object({hook: z.string(), claim: turnSchema.optional()}),
+		reply: z.object({state: turnSchema.nullable()}),
+	},
+	/** Lists this node's followers. With a question, only those that it concerns, each with its answer so far. */
+	'/v1/peer/followers': {
+		handler: 'followers.listOwn',
+		request: z.object({question: followerQuestionSchema.optional()}),
+		reply: z.object({followers: followerListSchema}),
+	},
+	/** Stores the `TurnState`s of the sender's followers, and returns this node's own for the same hooks. */
+	'/v1/peer/follower-turns': {
+		handler: 'followers.exchangeTurns',
+		request: turnRecordsSchema,
+		reply: turnRecordsSchema,
+		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: 64 * 1024},
+	},
+	/** The sender has journaled a change in the directory of a grant. */
+	'/v1/peer/granted-change': {
+		handler: 'followers.readJournals',
+		reply: z.object({hasFollowers: z.boolean()}),
+	},
+} as const;
+
+export type DeliveryPath = keyof typeof DELIVERY_ENDPOINTS;
+export type DeliveryBody<P extends DeliveryPath> = (typeof DELIVERY_ENDPOINTS)[P] extends {request: infer S}
+	? z.output<S>
+	: object;
+export type DeliveryReply<P extends DeliveryPath> = {
+	[Each in DeliveryPath]: z.output<(typeof DELIVERY_ENDPOINTS)[Each]['reply']>;
+}[P];
+
+/**
+ * Sends a request to another member.
+ * @throws HekafsError if the member is unreachable, refuses the request or does not know it.
+ */
+export interface DeliveryClient {
+	sendOnce<P extends DeliveryPath>(
+		peer: NodeUuid,
+		path: P,
+		body: DeliveryBody<P>,
+		timeoutMs: number,
+	): Promise<DeliveryReply<P>>;
+}
+
+/** See `identifyFollower`. */
+const instanceSchema = z.string().max(64);
+
+/** The bodies of a follower's requests to its member; see GRANT_ENDPOINTS. */
+export const FOLLOWER_REQUESTS = {
+	follow: z.object({instance: instanceSchema.optional(), release: z.string().max(64).nullable()}),
+	report: followerReportSchema.extend({
+		instance: instanceSchema,
+		answers: z.array(z.object({id: z.string(), answer: hookResultsSchemas.reply})),
+	}),
+	turn: z.object({
+		instance: instanceSchema,
+		hook: z.string().max(255),
+		patterns: z.array(z.string()).max(64).readonly(),
+		parallel: z.number().min(1).optional(),
+		changes: z.array(pathSchema).readonly().optional(),
+		state: turnSchema.omit({lost: true}).extend({release: z.string().max(64).optional()}),
+		sequence: z.number(),
+	}),
+};
+export type FollowerRequest<K extends keyof typeof FOLLOWER_REQUESTS> = z.output<
+	(typeof FOLLOWER_REQUESTS)[K]
+>;

@@ -1,0 +1,118 @@
+/** What members tell each other about their hooks and their followers. */
+import * as z from 'zod';
+import {lostNodesSchema} from './hook-turn.ts';
+import {sanitizeText} from '../../membership/decode.ts';
+import {counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
+import {assumeBytePath} from '../../system/util/byte-path.ts';
+
+const MAX_REASON_CHARS = 500;
+
+// Control characters from a peer must not reach logs or terminals.
+export const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
+export const pathSchema = z.string().transform(assumeBytePath);
+export const hookResultsSchemas = {
+	request: z.object({id: z.string(), path: pathSchema.optional()}),
+	reply: z.object({
+		isComplete: z.boolean(),
+		/** Why the results may lack a hook. */
+		warning: reasonSchema.optional(),
+		results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
+		/** See `HookResultsReply`. HekaFS 0.5.0 does not send it. */
+		watched: z
+			.array(z.object({hook: reasonSchema, patterns: z.array(z.string()).readonly()}))
+			.readonly()
+			.optional(),
+		/** See `HookResultsReply`. HekaFS 0.5.0 does not send it. */
+		vanished: z
+			.array(z.object({hook: reasonSchema, node: nodeUuidSchema}))
+			.readonly()
+			.optional(),
+		/** See `HookResultsReply`. */
+		pending: z
+			.array(
+				z.object({hook: reasonSchema, isQueued: z.boolean(), stoppedBy: z.array(nodeUuidSchema).readonly()}),
+			)
+			.readonly()
+			.optional(),
+	}),
+};
+export const turnSchema = z.object({
+	activeMs: z.number().min(0),
+	hasFailed: z.boolean(),
+	ticket: counterSchema,
+	release: z.string().optional(),
+	isCurrent: z.boolean().optional(),
+	lost: lostNodesSchema.optional(),
+});
+
+/** The part of a node, usually a follower, in the rollouts of a hook. */
+const turnRecordSchema = z.object({
+	node: nodeUuidSchema,
+	/** The ID of a follower's grant. */
+	grant: z.string().optional(),
+	hook: z.string(),
+	state: turnSchema,
+	/** Grows with each record of the node, since requests can overtake each other. */
+	sequence: z.number(),
+	/** The paths within which the hook's files are, and those that the node may read. */
+	scope: z.array(pathSchema).readonly(),
+	readable: z.array(pathSchema).readonly(),
+	/** See `HookTurn.changes`. HekaFS 0.6.0 does not send it. */
+	changes: z.array(pathSchema).readonly().optional(),
+});
+export type TurnRecord = z.output<typeof turnRecordSchema>;
+export const turnRecordsSchema = z.object({records: z.array(turnRecordSchema).readonly()});
+
+/** Asks followers to confirm that they have the present files at a path, and for the results of their hooks. */
+export const followerQuestionSchema = z.object({
+	id: z.string(),
+	/** `transaction`: `id` is a transaction's, and only its changes count. `files`: the hooks do not matter. */
+	kind: z.enum(['transaction', 'content', 'files']),
+	path: pathSchema,
+	run: z.object({hook: z.string(), isForced: z.boolean()}).optional(),
+	/** Default: all followers. */
+	only: nodeUuidSchema.optional(),
+});
+export type FollowerQuestion = z.output<typeof followerQuestionSchema>;
+
+/** What a follower says about itself. */
+export const followerReportSchema = z.object({
+	/** As in `FeedHeader`. */
+	release: reasonSchema.nullable(),
+	/** Why it cannot store its files. */
+	problem: reasonSchema.nullable(),
+	hooks: z
+		.array(
+			z.object({
+				name: reasonSchema,
+				state: z.enum(['ready', 'waiting', 'running', 'retrying', 'failing', 'unusable']),
+				/** Why it is unusable. HekaFS 0.6.0 does not send it. */
+				problem: reasonSchema.optional(),
+			}),
+		)
+		.max(64)
+		.readonly(),
+});
+
+export const followerListSchema = z
+	.array(
+		followerReportSchema.extend({
+			id: nodeUuidSchema,
+			/** The grant's name, and the host name unless it is the same: `web@host1`. */
+			name: reasonSchema,
+			/** The grant's ID and directories. */
+			grant: z.string(),
+			directories: z.array(pathSchema).readonly(),
+			member: nodeUuidSchema,
+			/** The time since the follower was lost; null while it is connected and responds. */
+			goneMs: counterSchema.nullable(),
+			/** The bytes that its stream has carried while a question has waited behind them. HekaFS 0.6.0 does not send it. */
+			progress: counterSchema.optional(),
+			isCurrent: z.boolean(),
+			/** Whether `hooks` may be incomplete, because the follower has not reported since it connected. */
+			mayHaveHooks: z.boolean().optional(),
+			answer: hookResultsSchemas.reply.optional(),
+		}),
+	)
+	.readonly();
+export type ListedFollower = z.output<typeof followerListSchema>[number];

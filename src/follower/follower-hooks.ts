@@ -1,0 +1,130 @@
+/** Runs hooks on a follower's files, with the code of the members. */
+import {isDeepStrictEqual} from 'node:util';
+import {type FolderWatch, watchPluginFolder} from '../delivery/folder-watcher.ts';
+import {type HookResultsReply, HookService, type HookSource} from '../delivery/hooks/hook-service.ts';
+import {type TurnPeers} from '../delivery/rollout/hook-turn.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {DirectoryReader, type TreeAccess} from '../store/tree/reader.ts';
+import {type BytePath, joinPath} from '../system/util/byte-path.ts';
+import {type TaskRunner} from '../system/util/tasks.ts';
+import {type GrantBody} from '../grants/endpoints.ts';
+import {type HookQuestion} from '../delivery/feed/protocol.ts';
+import {type LocalTree} from './local-tree.ts';
+import {ReversalLimit} from './reversal-limit.ts';
+
+type HookList = GrantBody<'/v1/grant/report'>['hooks'];
+
+/** A report must have room for the problems of all hooks. */
+const PROBLEM_CHARS = 300;
+
+export interface FollowerHooksOptions extends Pick<HookSource, 'viewChanged' | 'getView' | 'getEpoch'> {
+	/** Path of the plugin folder. */
+	readonly plugins: string;
+	readonly tree: LocalTree;
+	readonly self: NodeUuid;
+	readonly tasks: TaskRunner;
+	readonly relay: NonNullable<TurnPeers['relay']>;
+	/** Called when `list` or an answer may have changed. */
+	readonly changed: () => void;
+	/** Receives each new result of `list`. */
+	readonly setStatus: (hooks: HookList) => void;
+}
+
+/** Hides whatever is not in the release, such as a cache that a service writes there. */
+const openTree = (tree: LocalTree): TreeAccess => {
+	const reader = new DirectoryReader(tree.directory);
+	return {
+		list: async (path, select) => reader.list(path, select ?? (name => tree.has(joinPath(path, name)))),
+		read: async (path, limitBytes) => reader.read(path, limitBytes),
+	};
+};
+
+export class FollowerHooks {
+	readonly #service: HookService;
+	readonly #options: FollowerHooksOptions;
+	readonly #reversals = new ReversalLimit();
+	#watch: FolderWatch | undefined;
+	#listed: HookList = [];
+
+	constructor(options: FollowerHooksOptions) {
+		const {plugins, tree, self, tasks, relay} = (this.#options = options);
+		this.#service = new HookService(
+			{
+				plugins,
+				state: tree.meta.path,
+				source: {
+					...options,
+					root: tree.directory,
+					open: async () => Promise.resolve(openTree(tree)),
+					// A scan that overlaps an update finds another view.
+					isBarred: async () => Promise.resolve(false),
+				},
+				tasks,
+				peers: {self, list: () => [], ask: async () => Promise.resolve(null), relay, isFollower: true},
+				nameNode: node => node,
+				setHooksReason: () => undefined,
+				changed: () => this.#publish(),
+				log: tasks.log,
+			},
+			// The members have validated the files.
+			async () => Promise.resolve(undefined),
+		);
+	}
+
+	get self(): NodeUuid {
+		return this.#options.self;
+	}
+
+	get isRunning(): boolean {
+		return this.#service.all.some(({status}) => status.state === 'running');
+	}
+
+	/** Loads the hooks, and reloads them from now on. Until it resolves, `list` lacks them. */
+	async load(): Promise<void> {
+		const {plugins, tasks} = this.#options;
+		const reload = async (): Promise<boolean> => {
+			if (await this.#service.reload()) this.#publish();
+			// A missing interpreter can be installed without a change of the folder.
+			return this.#service.problems.length > 0;
+		};
+		await reload();
+		this.#watch = watchPluginFolder(plugins, tasks, intervalMs => intervalMs, reload);
+		this.#watch.wake();
+	}
+
+	/** Lists the hooks, for the follower's report. The unusable ones come first. */
+	list(): HookList {
+		const {all, problems} = this.#service;
+		const usable = all.filter(hook => !problems.some(({name}) => name === hook.name));
+		return [
+			...problems.map(({name, problem}) => ({
+				name,
+				state: 'unusable' as const,
+				problem: problem.slice(0, PROBLEM_CHARS),
+			})),
+			...usable.map(({name, status: {state}}) => ({name, state})),
+		].slice(0, 64);
+	}
+
+	/** Call with the paths whose local edits were reverted. */
+	onReverted(paths: readonly BytePath[]): void {
+		this.#service.onReversal(this.#reversals.admit(paths, this.#options.tasks.clock.now()));
+	}
+
+	answer({id, path, run}: HookQuestion): HookResultsReply {
+		return this.#service.getResults({id, path, run, isQuery: run === undefined});
+	}
+
+	/** Kills the running hooks. */
+	async stop(): Promise<void> {
+		this.#watch?.stop();
+		this.#service.stop();
+		await Promise.all(this.#service.all.map(async hook => hook.flush()));
+	}
+
+	#publish(): void {
+		const hooks = this.list();
+		if (!isDeepStrictEqual(hooks, this.#listed)) this.#options.setStatus((this.#listed = hooks));
+		this.#options.changed();
+	}
+}

@@ -1,0 +1,147 @@
+/** Gathering the results of hooks from peers of this and the previous version. */
+import test from 'ava';
+import {type PeerReply} from '../../../../src/cluster/api/peer-endpoints.ts';
+import {createHookReporter, type HookReport} from '../../../../src/delivery/rollout/hook-reports.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {FakeClock} from '../../../support/fake-clock.ts';
+import {createPeerClient, NODE_A, NODE_B, startNode} from '../../../support/http-node.ts';
+
+const path = assumeBytePath('p');
+
+/** Asks NODE_A about the present content of `path`. */
+const query = async (port: number): Promise<readonly HookReport[]> => {
+	const reports: HookReport[] = [];
+	await createHookReporter(
+		NODE_B,
+		() => [{uuid: NODE_A, addresses: [], connected: true, answers: true}],
+		await createPeerClient(port),
+		{
+			getResults: () => ({isComplete: true, results: [], warning: undefined}),
+			getTurn: () => null,
+			listVanished: () => [],
+		},
+	).awaitHooks(
+		{path, timeoutMs: 10_000, failsFast: false},
+		{
+			line: text => reports.push(JSON.parse(text) as HookReport),
+
+			signal: new AbortController().signal,
+		},
+	);
+	return reports.filter(({node}) => node === NODE_A);
+};
+
+test('a peer reports on the present content of a path', async t => {
+	await using peer = await startNode({
+		deployments: createHookReporter(NODE_A, () => [], await createPeerClient(0), {
+			getTurn: () => null,
+			listVanished: () => [],
+			getResults: request => ({
+				isComplete: true,
+				results: [{hook: 'h', problem: `${request.isQuery} ${request.path}`}],
+				warning: undefined,
+			}),
+		}),
+	});
+	t.like(await query(peer.port), [{hook: 'h', result: 'failed', problem: 'true p'}]);
+});
+
+type Reply = PeerReply<'/v1/peer/hook-results'>;
+const TIMEOUT_MS = 10_000;
+const finish = (problem: string | null): Reply => ({isComplete: true, results: [{hook: 'h', problem}]});
+const queue = (...stoppedBy: Array<typeof NODE_A>): Reply => ({
+	isComplete: false,
+	results: [],
+	pending: [{hook: 'h', isQueued: true, stoppedBy}],
+});
+
+/** Waits for NODE_A and NODE_B, whose replies depend on the elapsed time. Returns the results in order. */
+const waitForRollout = async (
+	replyA: (ms: number) => Reply,
+	replyB: (ms: number) => Reply,
+	node?: typeof NODE_B,
+): Promise<string[]> => {
+	const clock = new FakeClock();
+	const startMs = clock.now();
+	const results: string[] = [];
+	const waiting = createHookReporter(
+		NODE_B,
+		() => [{uuid: NODE_A, addresses: [], connected: true, answers: true}],
+		{sendOnce: async () => Promise.resolve(replyA(clock.now() - startMs) as never)},
+		{getResults: () => replyB(clock.now() - startMs), getTurn: () => null, listVanished: () => []},
+		clock,
+	).awaitHooks(
+		{id: '1', timeoutMs: TIMEOUT_MS, failsFast: false, node},
+		{
+			line: text => results.push((JSON.parse(text) as HookReport).result),
+
+			signal: new AbortController().signal,
+		},
+	);
+	await clock.settled(waiting, 3 * TIMEOUT_MS);
+	return results;
+};
+
+test('reports a stopped rollout without waiting for the timeout', async t => {
+	const isStopped = (): Reply => queue(NODE_A);
+	t.deepEqual(await waitForRollout(() => finish('exit code 1'), isStopped), ['failed', 'stopped']);
+	t.deepEqual(await waitForRollout(() => queue(), isStopped, NODE_B), ['stopped']);
+});
+
+test('a node that has vanished during its run fails the wait without the timeout', async t => {
+	const results = await waitForRollout(
+		() => {
+			throw new Error('unreachable');
+		},
+		ms => (ms < 1000 ? queue() : {...queue(NODE_A), vanished: [{hook: 'h', node: NODE_A}]}),
+	);
+	t.deepEqual(results, ['failed', 'stopped']);
+});
+
+test('an earlier failure does not fail the wait for its correction', async t => {
+	const results = await waitForRollout(
+		ms => (ms < 1000 ? queue() : finish(null)),
+		ms => (ms < 2000 ? queue(NODE_A) : finish(null)),
+	);
+	t.deepEqual(results, ['ok', 'ok']);
+});
+
+test('the timeout applies to each step of a rollout', async t => {
+	const finishAt = (share: number) => (ms: number) => (ms < share * TIMEOUT_MS ? queue() : finish(null));
+	t.deepEqual(await waitForRollout(finishAt(0.8), finishAt(1.6)), ['ok', 'ok']);
+	t.deepEqual(await waitForRollout(finishAt(0.8), finishAt(2)), ['ok', 'timeout']);
+});
+
+test('waits for a follower whose member has just failed, but not once it has had time to return', async t => {
+	const waitWithFollower = async (returnsAtMs: number) => {
+		const clock = new FakeClock();
+		const startMs = clock.now();
+		const getMs = (): number => clock.now() - startMs;
+		const follower = {id: NODE_A, name: 'web', goneMs: null, hooks: [], answer: finish('exit code 1')};
+		const results: string[] = [];
+		const waiting = createHookReporter(
+			NODE_B,
+			() => [],
+			{sendOnce: () => t.fail()},
+			{getResults: () => finish(null), getTurn: () => null, listVanished: () => []},
+			clock,
+			{
+				list: async () => Promise.resolve(getMs() >= returnsAtMs ? [follower as never] : []),
+				hasExpired: () => false,
+				mayBeFailingOver: () => getMs() < 5000,
+			},
+		).awaitHooks(
+			{id: '1', timeoutMs: TIMEOUT_MS, failsFast: false},
+			{
+				line: text => results.push((JSON.parse(text) as HookReport).result),
+
+				signal: new AbortController().signal,
+			},
+		);
+		await clock.settled(waiting, 3 * TIMEOUT_MS);
+		return results;
+	};
+	t.deepEqual(await waitWithFollower(0), ['ok', 'failed']);
+	t.deepEqual(await waitWithFollower(4900), ['ok', 'failed']);
+	t.deepEqual(await waitWithFollower(6000), ['ok']);
+});
