@@ -61,6 +61,8 @@ const LAYERS = [
 	['deploy', 'deploy/plan', 'deploy/validators', 'deploy/plugins'],
 	[
 		'store',
+		'store/watch',
+		'store/hints',
 		'store/transaction',
 		'store/lease',
 		'store/history',
@@ -206,7 +208,7 @@ const UNITS = [
 
 /** These folders get the store's changes from `store/watch/`, and know nothing of its protocol. */
 const STORE_CONSUMERS = ['delivery', 'grants', 'follower'];
-const STORE_INTERNALS = ['store/lease', 'store/mirror', 'store/journal'];
+const STORE_INTERNALS = ['store/lease', 'store/mirror', 'store/journal', 'store/hints'];
 
 const mayImport = (importer, unit) =>
 	!STORE_CONSUMERS.some(folder => isWithin(importer, folder)) ||

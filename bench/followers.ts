@@ -1,6 +1,6 @@
 /** `npm run bench -- followers`: compares followers with watchers of etcd that write the same files. */
 import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
-import {join} from 'node:path';
+import {join, resolve} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
@@ -17,7 +17,8 @@ import {computeSpread, formatSpread, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench -- followers [OPTION]…
 
-  --columns NAME,…  of this,etcd
+  --columns NAME,…  of this,baseline,etcd (default: this,etcd)
+  --baseline CLONE  a built clone of another version
   --files N         default: 500
   --followers N     processes that write files (default: 20)
   --simulated N     further connections, in three processes (default: 1000)
@@ -36,6 +37,7 @@ const WRITE_PAUSE_MS = 1500;
 const {values: options} = parseArgs({
 	options: {
 		columns: {type: 'string', default: 'this,etcd'},
+		baseline: {type: 'string'},
 		files: {type: 'string', default: '500'},
 		followers: {type: 'string', default: '20'},
 		simulated: {type: 'string', default: '1000'},
@@ -61,12 +63,14 @@ const readRuntimeMs = (pid: number): number =>
 /** One column. The clients run on the first host, and the writer on the second. */
 class Side {
 	readonly samples = new Map<string, number[]>();
+	readonly #name: string;
 	readonly #contender: Contender;
 	readonly #store: Store;
 	#followers: HostProcess[] = [];
 	#simulators: HostProcess[] = [];
 
-	constructor(contender: Contender, store: Store) {
+	constructor(name: string, contender: Contender, store: Store) {
+		this.#name = name;
 		this.#contender = contender;
 		this.#store = store;
 	}
@@ -140,7 +144,7 @@ class Side {
 		const who =
 			this.#simulators.length > 0
 				? `${simulated.toLocaleString('en')} simulated followers`
-				: `${followers} followers`;
+				: `${this.#followers.length} followers`;
 		const text = `${who} ${round}`;
 		const write = this.#isEtcd
 			? `curl -s --noproxy '*' -o /dev/null ${target}/v3/kv/put -d '${JSON.stringify({key: btoa(CHANGED), value: btoa(text)})}'`
@@ -156,7 +160,8 @@ class Side {
 		};
 		await waitFor(haveAll, {what: `${who} have the write`, intervalMs: 5});
 		const endMs = this.#simulators.length > 0 ? Math.max(...readTimes()) : Date.now();
-		this.#add(`from the return of a write until ${who} have it: ms`, Math.max(0, endMs - writtenMs));
+		if (this.#followers.length + this.#simulators.length > 0)
+			this.#add(`from the return of a write until ${who} have it: ms`, Math.max(0, endMs - writtenMs));
 		await delay(WRITE_PAUSE_MS);
 		if (takeRequests !== undefined)
 			this.#add(`requests to bricks for that write, with ${who}`, (await takeRequests()).total);
@@ -200,7 +205,7 @@ class Side {
 	}
 
 	#add(row: string, value: number): void {
-		process.stderr.write(`${this.#isEtcd ? 'etcd' : 'this'}, ${row}: ${value.toFixed(2)}\n`);
+		process.stderr.write(`${this.#name}, ${row}: ${value.toFixed(2)}\n`);
 		this.samples.set(row, [...(this.samples.get(row) ?? []), value]);
 	}
 }
@@ -211,14 +216,16 @@ const measureAll = async (labs: Lab[]): Promise<string> => {
 	for (const name of columns) {
 		const contender = await (name === 'etcd'
 			? startEtcd({files}, labs)
-			: startHekafs(repositoryPath, {files}, labs));
-		sides.push(new Side(contender, await contender.open()));
+			: startHekafs(name === 'baseline' ? resolve(options.baseline!) : repositoryPath, {files}, labs));
+		sides.push(new Side(name, contender, await contender.open()));
 	}
 	const interleave = async (measure: (side: Side, round: number) => Promise<void>): Promise<void> => {
 		for (let round = 0; round < Number(options.rounds); round++)
 			for (const side of rotate(sides, round)) await measure(side, round);
 	};
 	for (const side of sides) await side.prepare();
+	// The same write without followers, whose requests are the target.
+	await interleave(async (side, round) => side.measureWrite(round));
 	await interleave(async (side, round) => side.measureFirstCopy(round));
 	await interleave(async side => side.measureGrep());
 	for (const start of ['startFollowers', 'startSimulated'] as const) {
@@ -228,7 +235,7 @@ const measureAll = async (labs: Lab[]): Promise<string> => {
 	}
 	const rows = [...new Set(sides.flatMap(({samples}) => [...samples.keys()]))];
 	return table(
-		['median [min–max]', ...columns.map(name => (name === 'etcd' ? name : 'HekaFS'))],
+		['median [min–max]', ...columns.map(name => (name === 'this' ? 'HekaFS' : name))],
 		rows.map(row => [
 			row,
 			...sides.map(({samples}) => (samples.has(row) ? formatSpread(computeSpread(samples.get(row)!)) : '–')),

@@ -114,8 +114,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		peerValidators,
 		validatorsChanged: () => peerValidators.handleLocalChange(),
 		node,
-		barriers: store.barriers,
-		proveMirror: store.proveMirror,
+		source: store.changes.tree,
 		peers: {
 			self: node.self,
 			list() {
@@ -137,6 +136,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		changed: () => reporter.publish(),
 		log: node.ports.log,
 	});
+	store.changes.tree.onCommit(commit => plugins.hooks.addCommit(commit));
 	const reporter = createReporter(dependencies, plugins);
 	const report = (): StatusReport => reporter.report();
 	const page = new PageSource({report, probe: () => node.probe, peerPort});
@@ -171,6 +171,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		recordBackup: async asOf => store.lastBackup.record(asOf),
 		readCoverage: store.readCoverage,
 		quiescer: store.quiescer,
+		hints: store.changes.hints,
 		memberQueries: createMemberQueries(report, () => discovery.reports(), dependencies.client, followers),
 		deployments: createHookReporter(
 			node.self,

@@ -143,11 +143,20 @@ export class Components {
 			batches: createBatches(node, client),
 			sendQuiesce: async (peer, request, timeoutMs) =>
 				client.sendOnce(peer, '/v1/peer/quiesce', request, timeoutMs),
+			transport: {
+				sendHint: async (peer, hint, timeoutMs) => client.poll(peer, '/v1/peer/hint', hint, timeoutMs),
+				askCounter: async (peer, position, timeoutMs) =>
+					client.poll(peer, '/v1/peer/counter', position, timeoutMs),
+			},
+			hasWatchers: () => this.inotifyReplay.isWatched,
+			onUnseenRecords: records => {
+				this.inotifyReplay.addRemoteRecords(records);
+				this.#overlay?.openFiles.addRecords(records);
+			},
 			onRecords: (...event) => this.#onRecords(...event),
 			onMissing: sinceMs => {
 				this.inotifyReplay.reportGap(sinceMs);
 				this.#overlay?.openFiles.addAll({mayLackWrites: true});
-				this.grants.followers.hub.mark('', true);
 			},
 			onPurges: async timelines => this.repair.purger.purgeLateItems(timelines),
 			untilImported: async () => this.migration.settle(),
@@ -156,7 +165,8 @@ export class Components {
 		this.inotifyReplay = new InotifyReplay({
 			tasks: node.tasks,
 			overlay: getOverlay,
-			pollJournals: async () => store.journal.pollFast(),
+			pollJournals: async () =>
+				(store.journal.isCaughtUp && !store.changes.lacksHints) || store.journal.pollFast(),
 			files: () => store.journal.files,
 			tree: () => node.current && new DirectoryReader(node.current.backingFor('journal')),
 			log,
@@ -225,11 +235,7 @@ export class Components {
 		});
 		store.attach(this.#overlay, {
 			listings: repair.scrubber,
-			onDifference: (...event) => {
-				this.#overlay?.openFiles.addDifference(event[0]);
-				cluster.plugins.hooks.onMirrorDifference(...event);
-				this.grants.followers.hub.mark(...event);
-			},
+			onDifference: path => this.#overlay?.openFiles.addDifference(path),
 		});
 		return this.#overlay;
 	}
@@ -266,18 +272,10 @@ export class Components {
 		cluster.trust.reportIfBlocked(Math.max(longestRunningMs, node.current?.longestRunningMs?.() ?? 0));
 	}
 
-	/** A node has changed the tree. See `JournalOptions.onRecords`. */
+	/** A node's records are in its journal. See `JournalOptions.onRecords`. */
 	#onRecords(from: NodeUuid, records: readonly JournalRecord[], areNew: boolean): void {
-		// A transaction bypasses the overlay, so its own node needs the events too.
-		const byOverlay = Map.groupBy(
-			records,
-			({transaction}) => from === this.node.self && transaction === undefined,
-		);
-		if (byOverlay.has(true)) this.inotifyReplay.addLocalRecords(byOverlay.get(true)!);
-		if (areNew) this.inotifyReplay.addRemoteRecords(byOverlay.get(false) ?? []);
-		this.#overlay?.openFiles.addRecords(byOverlay.get(false) ?? []);
-		this.cluster.plugins.hooks.onRecords(records, from === this.node.self);
-		this.grants.followers.onRecords(records, from === this.node.self);
+		if (from === this.node.self)
+			this.inotifyReplay.addLocalRecords(records.filter(({transaction}) => transaction === undefined));
 		this.repair.trackRecords(records);
 		if (areNew || from === this.node.self) this.repair.newNames.trackRecords(from, records);
 		this.cluster.reporter.publish();

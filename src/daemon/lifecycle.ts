@@ -241,6 +241,7 @@ const stop = async ({config, components, overlay, listener}: MountedDaemon): Pro
 		'the overlay': () => overlay.unmount(),
 		'the validators': () => cluster.plugins.stop(),
 		'the journal': () => store.journal.stop(),
+		'the hints': () => store.changes.hints.stop(),
 		'the history': () => store.history.stop(),
 		'the announcement': () => store.leases?.stop(),
 		// Not earlier, because the overlay needs some jobs until it is unmounted. A job may hang in the mount, so nothing waits.
@@ -321,6 +322,7 @@ export const startDaemon = async (
 	if (handover !== undefined) await cluster.plugins.validation.load();
 	cluster.plugins.start();
 	store.journal.start();
+	store.changes.hints.start();
 	components.migration.start();
 	store.history.start();
 	store.transactions.start();

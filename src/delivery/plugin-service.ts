@@ -26,7 +26,7 @@ export class Plugins {
 		this.#options = options;
 		this.validation = new ValidationService(options);
 		this.hooks = new HookService(options, async paths =>
-			this.validation.checkPresentTree(paths, async () => options.source.open()),
+			this.validation.checkPresentTree(paths, async () => options.source.view()),
 		);
 	}
 

@@ -1,10 +1,12 @@
 /** Runs hooks on a follower's files, with the code of the members. */
 import {isDeepStrictEqual} from 'node:util';
 import {type FolderWatch, watchPluginFolder} from '../delivery/folder-watcher.ts';
-import {type HookResultsReply, HookService, type HookSource} from '../delivery/hooks/hook-service.ts';
+import {type HookResultsReply, HookService, type HookServiceOptions} from '../delivery/hooks/hook-service.ts';
 import {type TurnPeers} from '../delivery/rollout/hook-turn.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {DirectoryReader, type TreeAccess} from '../store/tree/reader.ts';
+import {type TreeSource} from '../store/watch/source.ts';
+import {HekafsError} from '../system/errors.ts';
 import {type BytePath, joinPath} from '../system/util/byte-path.ts';
 import {type TaskRunner} from '../system/util/tasks.ts';
 import {type GrantBody} from '../grants/endpoints.ts';
@@ -17,7 +19,8 @@ type HookList = GrantBody<'/v1/grant/report'>['hooks'];
 /** A report must have room for the problems of all hooks. */
 const PROBLEM_CHARS = 300;
 
-export interface FollowerHooksOptions extends Pick<HookSource, 'viewChanged' | 'getView' | 'getEpoch'> {
+export interface FollowerHooksOptions
+	extends Pick<TreeSource, 'mountChanged' | 'getMount'>, Pick<HookServiceOptions, 'getEpoch'> {
 	/** Path of the plugin folder. */
 	readonly plugins: string;
 	readonly tree: LocalTree;
@@ -39,6 +42,21 @@ const openTree = (tree: LocalTree): TreeAccess => {
 	};
 };
 
+/** Each update is a new epoch and a new mount, so the watch reports no changes, and a scan that overlaps one is discarded. */
+const createSource = ({tree, getMount, mountChanged}: FollowerHooksOptions): TreeSource => ({
+	getMount,
+	mountChanged,
+	async view() {
+		if (getMount() === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'the files are not current');
+		return Promise.resolve(openTree(tree));
+	},
+	watch: () => ({
+		hasChanges: false,
+		read: async reader => ({result: await reader(openTree(tree), new Map()), hasCommit: false}),
+		[Symbol.dispose]: () => undefined,
+	}),
+});
+
 export class FollowerHooks {
 	readonly #service: HookService;
 	readonly #options: FollowerHooksOptions;
@@ -52,13 +70,9 @@ export class FollowerHooks {
 			{
 				plugins,
 				state: tree.meta.path,
-				source: {
-					...options,
-					root: tree.directory,
-					open: async () => Promise.resolve(openTree(tree)),
-					// A scan that overlaps an update finds another view.
-					isBarred: async () => Promise.resolve(false),
-				},
+				mountpoint: tree.directory,
+				source: createSource(options),
+				getEpoch: options.getEpoch,
 				tasks,
 				peers: {self, list: () => [], ask: async () => Promise.resolve(null), relay, isFollower: true},
 				nameNode: node => node,

@@ -81,12 +81,12 @@ export class Follower {
 	readonly #options: FollowOptions;
 	readonly #instance: string;
 	readonly #reports: Task;
-	readonly #viewChanged = new TaskEvent();
+	readonly #mountChanged = new TaskEvent();
 	/** By ID, each with the answer that the member has, until that is complete. */
 	readonly #questions = new Map<string, HookQuestion & {sent?: string}>();
 	#session: GrantSession | undefined;
 	#hooks: FollowerHooks | undefined;
-	/** See `HookSource.getView`. */
+	/** See `TreeSource.getMount`. */
 	#view: {readonly revision: number} | undefined;
 	#lastReport = {text: '', atMs: 0};
 	#problem: string | undefined;
@@ -290,7 +290,7 @@ export class Follower {
 				previous = release;
 				if (this.#view?.revision !== copy.revision) {
 					this.#view = {revision: copy.revision};
-					this.#viewChanged.emit();
+					this.#mountChanged.emit();
 				}
 				for (const question of questions) this.#accept(question);
 			}
@@ -330,8 +330,8 @@ export class Follower {
 			relay: this.#relay,
 			changed: this.#reports.wake,
 			setStatus: hooks => copy.setStatus({hooks}),
-			viewChanged: this.#viewChanged,
-			getView: () =>
+			mountChanged: this.#mountChanged,
+			getMount: () =>
 				copy.release !== null && this.#view?.revision === copy.revision ? this.#view : undefined,
 			getEpoch: () => copy.revision,
 		});

@@ -11,7 +11,6 @@ import {times} from '../system/times.ts';
 import {unrefClock} from '../system/util/wait.ts';
 import {CommandService} from './deployer/service.ts';
 import {type GrantHandlers} from './endpoints.ts';
-import {createFeedSource, hasQuorum} from '../delivery/feed/feed-source.ts';
 import {FollowerService} from '../delivery/feed/follower-service.ts';
 import {Gateway} from './gateway.ts';
 import {PrivateReads} from './private-reads.ts';
@@ -92,11 +91,11 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 	});
 	const followers = new FollowerService({
 		self: node.self,
-		source: createFeedSource(node, store, settings.mountpoint),
+		source: store.changes.tree,
+		mountpoint: settings.mountpoint,
 		tasks: node.tasks,
 		client,
 		hooks: cluster.plugins.hooks,
-		hasQuorum: () => hasQuorum(node),
 		listGrants: () => registry.grants,
 		listExpiredGrants: () => registry.expiredGrants,
 		recordRead: async context => reads.addFollower(context),
@@ -110,8 +109,6 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 			);
 			return discovery.listContacts().flatMap(({uuid, ageMs}) => (down.has(uuid) ? [ageMs] : []));
 		},
-		readJournals: async () => store.journal.readToEnd(),
-		pollJournals: async () => store.journal.pollFast(),
 	});
 	const commands = new CommandService({
 		mountpoint: settings.mountpoint,

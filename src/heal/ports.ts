@@ -32,16 +32,15 @@ export interface GenerationMount {
 		user:
 			| 'grants'
 			| 'history'
-			| 'followers'
 			| 'history-reader'
 			| 'journal'
 			| 'lease'
 			| 'migration'
-			| 'plugins'
 			| 'quarantine'
 			| 'repair'
 			| 'barrier'
-			| 'transaction',
+			| 'transaction'
+			| 'watch',
 	): Backing;
 	/**
 	 * Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond.

@@ -1,6 +1,7 @@
-/** Assembles the journal, the history, the mirror, the leases, the snapshots and the transactions. */
+/** Assembles the journal, the history, the mirror, the leases, the snapshots, the transactions and the watches. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
+import {type Backing} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';
 import {LastBackup} from './backup/last-backup.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
@@ -24,9 +25,10 @@ import {readFreeBytes} from './history/space.ts';
 import {Journal, type JournalOptions} from './journal/journal.ts';
 import {JournalCounter} from './journal/journal-counter.ts';
 import {hasServer, formatLineageId} from '../membership/server-set.ts';
-import {type ProvedMirror} from './tree/reader.ts';
+import {DirectoryReader, type ProvedMirror, ProvedTree} from './tree/reader.ts';
 import {BarrierWatcher} from './transaction/barrier-watcher.ts';
 import {Transactions, type TransactionsOptions} from './transaction/transactions.ts';
+import {Changes, type ChangesOptions} from './watch/changes.ts';
 
 /** The subset of the overlay that the store uses; see src/overlay/overlay.ts. */
 interface StoreOverlay extends JournalOverlay, MirrorOverlay, HoldingOverlay {
@@ -43,6 +45,7 @@ interface StoreOverlay extends JournalOverlay, MirrorOverlay, HoldingOverlay {
 export interface StoreOptions
 	extends
 		Required<Pick<JournalOptions, 'onRecords' | 'onMissing'>>,
+		Pick<ChangesOptions, 'transport' | 'hasWatchers' | 'onUnseenRecords'>,
 		Required<Pick<HistoryOptions, 'onPurges' | 'untilImported'>> {
 	readonly settings: {
 		readonly state: string;
@@ -54,7 +57,11 @@ export interface StoreOptions
 	readonly node: JournalOptions['node'] &
 		HistoryOptions['node'] &
 		TransactionsOptions['node'] &
-		ClusterNode & {readonly current: ReturnType<LeasesOptions['mount']>};
+		ClusterNode & {
+			readonly current:
+				| (ReturnType<LeasesOptions['mount']> & {backingFor(user: 'watch'): Backing})
+				| undefined;
+		};
 	/** See src/discovery/discovery-loop.ts. */
 	readonly discovery: {
 		listServerClocks: ClusterClockOptions['listSamples'];
@@ -77,6 +84,7 @@ export class Store {
 	readonly snapshots: Snapshots;
 	readonly barriers: BarrierWatcher;
 	readonly transactions: Transactions;
+	readonly changes: Changes;
 	readonly lastBackup: LastBackup;
 	readonly batches: Batches;
 	/** Set by `attach`, and only with the GlusterFS backend. */
@@ -113,8 +121,7 @@ export class Store {
 			overlay: () => this.#overlay,
 			clockOffsetMs: () => this.history.clock.measureOffsetMs(),
 			onRecords: (from, records, areNew) => {
-				const remote = from === node.self ? records.filter(({transaction}) => transaction) : records;
-				if (remote.length > 0) this.mirror?.applyRemoteRecords(remote, areNew);
+				this.changes.addJournaled(from, records, areNew);
 				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) {
 					this.#overlay?.forgetRecentFiles();
@@ -122,8 +129,11 @@ export class Store {
 				}
 				onRecords(from, records, areNew);
 			},
+			onQueued: queued => this.changes.addQueued(queued),
+			mayHaveNewRecords: () => this.changes.mayHaveNewRecords,
 			onMissing: sinceMs => {
 				this.mirror?.requestFullScan();
+				this.changes.tree.mark('', true);
 				onMissing(sinceMs);
 			},
 		});
@@ -151,6 +161,21 @@ export class Store {
 			isServer: () => this.#isServer,
 			requireLocks: async pid => this.#overlay!.requireLocks(pid),
 		});
+		this.changes = new Changes({
+			...options,
+			start: this.counter.start,
+			journal: this.journal,
+			quiescer: this.quiescer,
+			barriers: this.barriers,
+			transactions: this.transactions,
+			leases: () => this.leases,
+			getMirror: () => this.mirror,
+			openTree: covers =>
+				new ProvedTree(
+					new DirectoryReader(node.current!.backingFor('watch')),
+					covers && {directory: getMirrorDirectory(settings.state), covers},
+				),
+		});
 		this.snapshots = new Snapshots({
 			clock: node.ports,
 			holdAll: async () => this.quiescer.holdAll(),
@@ -176,6 +201,10 @@ export class Store {
 		overlay.quota.setLimits(settings.mirrorLimitBytes, settings.entryLimit);
 		const options: MirrorOptions = {
 			...ports,
+			onDifference: (path, isSubtree) => {
+				ports.onDifference?.(path, isSubtree);
+				this.changes.tree.mark(path, isSubtree);
+			},
 			directory: getMirrorDirectory(settings.state),
 			archiveDirectory: getRetiredDirectory(settings.state),
 			isHealed: () => gate.isHealed,
@@ -233,7 +262,7 @@ export class Store {
 	};
 
 	/** Like `readCoverage`, in the form that a `ProvedTree` takes. */
-	readonly proveMirror = async (): Promise<ProvedMirror | undefined> => {
+	readonly #proveMirror = async (): Promise<ProvedMirror | undefined> => {
 		const coverage = await this.readCoverage();
 		return coverage && compileCoverage(coverage);
 	};
@@ -270,7 +299,7 @@ export class Store {
 			isAnnounced: () => this.leases?.isAnnounced === true,
 			isServer: () => this.#isServer,
 			barriers: this.barriers,
-			proveMirror: this.proveMirror,
+			proveMirror: this.#proveMirror,
 			getLineageId: () => (node.current?.set === undefined ? undefined : formatLineageId(node.current.set)),
 			readFreeBytes,
 			isUp: uuid => uuid === node.self || discovery.reports().some(report => report.node.uuid === uuid),

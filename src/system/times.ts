@@ -36,6 +36,8 @@ export const times = {
 	probeTimeoutMs,
 	/** How often a job that events wake runs without one. */
 	fallbackMs: 30_000,
+	/** How often the scan stamp and the journals are read in any case, so that the mirror converges without readers or hints. */
+	mirrorCheckMs: 10 * tickMs,
 	/** Changes that are at most this far apart count as periodic: their writer stays announced, and its journal is polled. */
 	periodicMs: 12_000,
 	/** How often the self-heal daemon sweeps its brick's indices, unless they are known to be empty. */

@@ -1,6 +1,6 @@
 /**
- * Runs random reads, writes, transactions and faults against the real leases, journal and transactions of three nodes.
- * The overlay, the mirror and the volume are models, and the tree has only files that are overwritten or replaced.
+ * Runs random reads, writes, transactions and faults against the real leases, journal, hints, transactions, feeds and
+ * hooks of three nodes. The overlay, the mirror and the volume are models, and the tree has only files that are overwritten or replaced.
  * HEKAFS_SCHEDULES is the least number of schedules, and HEKAFS_SEED the seed of the first.
  */
 import test from 'ava';
@@ -34,6 +34,9 @@ const EXPECTED_EVENTS = [
 	'a writer that is gone',
 	'cannot write the journal',
 	'a journal has a gap',
+	...['lost', 'late', 'repeated'].map(fate => `a hint is ${fate}`),
+	'a follower gets',
+	'a hook gets',
 	'is committed',
 	'has a conflict',
 	'fails with HEKAFS_REFUSED',
@@ -52,7 +55,7 @@ const runSchedule = async (seed: number, script?: readonly ScriptedChange[]): Pr
 	return run.log;
 };
 
-test.serial('no schedule of reads, writes and transactions violates P4, P12 or P19', async t => {
+test.serial('no schedule of reads, writes and transactions violates P4, P12, P19 or P27', async t => {
 	t.timeout(10_000 * Math.max(COUNT, MAX_COUNT));
 	let absent = EXPECTED_EVENTS;
 	for (let i = 0; i < COUNT || (absent.length > 0 && i < MAX_COUNT); i++) {
@@ -79,6 +82,14 @@ test.serial('a periodic writer touches the journal directory only when it begins
 	await run.execute();
 	t.is((await run.volume.journals.readTimes()).mtime, '2');
 });
+
+/** Two nodes write in turn, each after the other's write has returned. */
+const ORDERED_WRITES = Array.from({length: 24}, (_, i) => ({
+	atMs: 3000 + 2000 * Math.floor(i / 2) + 150 * (i % 2),
+	node: i % 2,
+	step: 'write:applied',
+	paths: [i % 2 === 0 ? 'a/1' : 'b/1'],
+}));
 
 const DEAD_WRITER = {
 	node: 0,
@@ -110,6 +121,11 @@ const FOUND_BY: Record<keyof typeof STORE_BUGS, readonly [string, number | reado
 	'a transaction does not wait for the announced writers': ['P19: a transaction has overwritten', LATE_WRITE],
 	'the mirror does not wait at a barrier': ['P19: a mirror', 5],
 	'a crash loses the decision': ['P19', [{...STALLED_COMMIT, step: 'commit:placed-one', fault: 'crash'}]],
+	'a new stream gets no linearizable read': [
+		'P27: a follower gets an older',
+		[{...DEAD_WRITER, atMs: 2000, faultMs: 3000}],
+	],
+	'a state is published without comparing counters': ['P27: a hook gets a write without', ORDERED_WRITES],
 };
 
 for (const [name, bug] of Object.entries<StoreBug>(STORE_BUGS))

@@ -256,7 +256,8 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			getHookTurn: refuse,
 		},
 		memberQueries: {hasHooks: refuse, compareAccounts: refuse, lookUpAccounts: refuse},
-		followers: {list: () => [], listOwn: refuse, exchangeTurns: refuse, readJournals: refuse},
+		followers: {list: () => [], listOwn: refuse, exchangeTurns: refuse},
+		hints: {receive: refuse, describe: refuse},
 		grants: {
 			create: refuse,
 			list: refuse,

@@ -72,4 +72,16 @@ export const STORE_BUGS = {
 			disconnect();
 			for (const id of volume.listTransactions()) rmSync(volume.locate(id, 'decision'), {force: true});
 		}),
+	'a new stream gets no linearizable read': ({changes}) => {
+		changes.tree.confirmer.prove = async () => Promise.resolve({isComplete: true, unproved: []});
+	},
+	'a state is published without comparing counters': ({changes}) =>
+		wrap(changes.hints, 'compare', compare => {
+			let complete: Awaited<ReturnType<typeof compare>> | undefined;
+			return async () => {
+				const members = complete ?? (await compare());
+				if (members.values().every(member => member?.isReceived)) complete = members;
+				return members;
+			};
+		}),
 } satisfies Record<string, StoreBug>;

@@ -1,4 +1,4 @@
-/** Runs random reads, writes, transactions and faults on three simulated nodes, and checks P4, P12 and P19. */
+/** Runs random reads, writes, transactions and faults on three simulated nodes, and checks P4, P12, P19 and P27. */
 import crypto from 'node:crypto';
 import {syncBuiltinESMExports} from 'node:module';
 import {type NodeUuid, parseNodeUuid} from '../../src/membership/ids.ts';
@@ -9,6 +9,7 @@ import {TaskEvent} from '../../src/system/util/tasks.ts';
 import {sleep} from '../../src/system/util/wait.ts';
 import {InvariantViolation} from './cluster-checks.ts';
 import {SeededRandom} from './fake-clock.ts';
+import {CONSUMED, type SeenState} from './simulated-consumers.ts';
 import {type MirrorDisk} from './simulated-mirror.ts';
 import {SimulatedRequests} from './simulated-requests.ts';
 import {SimulatedStore, type StoreWorld} from './simulated-store.ts';
@@ -81,6 +82,14 @@ export class DataPlaneRun implements StoreWorld {
 	#focus = {paths: PATHS, untilMs: 0};
 	#isActive = true;
 	#hasHadFault = false;
+	/** Every process so far. */
+	readonly #booted: SimulatedStore[] = [];
+	/** The follower's last state, and its connection. */
+	#followed: SeenState = new Map();
+	#connection = new AbortController();
+	/** For each scripted write: the versions that had been returned when it began. */
+	readonly #causes: Array<{readonly path: BytePath; readonly version: number; readonly before: SeenState}> =
+		[];
 
 	/** @param script Replaces the random changes and faults. Reads and delays stay random. */
 	constructor(seed: number, bug?: StoreBug, script?: readonly ScriptedChange[]) {
@@ -93,10 +102,16 @@ export class DataPlaneRun implements StoreWorld {
 	async execute(): Promise<void> {
 		await using volume = this.volume;
 		using _randomBytes = this.#seedRandomBytes();
+		await using _hooks = {
+			[Symbol.asyncDispose]: async () =>
+				void (await Promise.all(this.#booted.map(async ({consumers}) => consumers.stop()))),
+		};
 		const hasFailed = (): boolean => this.#errors.length > 0;
 		for (const uuid of NODES) this.#boot(uuid, {versions: new Map(), pending: new Set()});
 		for (const change of this.#script ?? []) volume.clock.after(change.atMs, () => this.#play(change));
+		this.#connect();
 		if (this.#script === undefined) {
+			this.#repeat(4000, () => this.#connect());
 			this.#repeat(6000, () => this.#addFault());
 			this.#repeat(6000, () => this.#addCommit());
 		}
@@ -132,13 +147,56 @@ export class DataPlaneRun implements StoreWorld {
 
 	/** Quorum may be lost at any moment, and then the mirror serves all paths that are not pending. */
 	onMirrored({versions, pending}: MirrorDisk): void {
+		this.#checkWhole('P19: a mirror', new Map([...versions].filter(([path]) => !pending.has(path))));
+	}
+
+	onScan({consumers}: SimulatedStore, state: SeenState): void {
+		this.#checkState('a hook', state, consumers.scanned ?? new Map());
+	}
+
+	#checkWhole(subject: string, state: SeenState): void {
 		for (const commit of this.volume.commits) {
-			const served = [...commit.versions].filter(([path]) => versions.has(path) && !pending.has(path));
+			const shown = [...commit.versions].filter(([path]) => state.has(path));
 			const isNew = ([path, version]: [BytePath, number]): boolean =>
-				commit.placed.has(path) && versions.get(path)! >= version;
-			if (served.some(isNew) && !served.every(isNew))
-				this.#violate(`P19: a mirror shows only ${served.filter(isNew).join(' ')} of ${served.join(' ')}`);
+				commit.placed.has(path) && state.get(path)! >= version;
+			if (shown.some(isNew) && !shown.every(isNew))
+				this.#violate(`${subject} shows only ${shown.filter(isNew).join(' ')} of ${shown.join(' ')}`);
 		}
+	}
+
+	/** @param floor The state may lack none of these versions. */
+	#checkState(consumer: string, state: SeenState, floor: SeenState): void {
+		const lacks = (versions: SeenState): boolean =>
+			CONSUMED.some(path => !(state.get(path)! >= (versions.get(path) ?? 1)));
+		const text = [...state].join(' ');
+		this.note(`${consumer} gets ${text}`);
+		this.#checkWhole(`P27: ${consumer}'s transaction`, state);
+		if (lacks(floor)) this.#violate(`P27: ${consumer} gets an older state: ${text}`);
+		if (
+			!this.#hasHadFault &&
+			this.#causes.some(({path, version, before}) => state.get(path)! >= version && lacks(before))
+		)
+			this.#violate(`P27: ${consumer} gets a write without an earlier one: ${text}`);
+	}
+
+	/** Moves the follower to a random member, and to another one whenever its stream fails. */
+	#connect(): void {
+		this.#connection.abort();
+		const {signal} = (this.#connection = new AbortController());
+		const {consumers} = this.stores.get(this.random.pick(NODES))!;
+		const floor = new VersionFloor(this.#returned);
+		const follow = async (): Promise<void> => {
+			for await (const state of consumers.follow(signal)) {
+				if (signal.aborted) return;
+				floor.raise(this.#followed);
+				this.#checkState('a follower', (this.#followed = state), floor);
+			}
+		};
+		follow().catch((error: unknown) => {
+			if (signal.aborted) return;
+			if (getErrorCode(error) === undefined) this.fail(error);
+			this.volume.clock.after(200, () => (signal.aborted ? undefined : this.#connect()));
+		});
 	}
 
 	#violate(message: string): void {
@@ -171,6 +229,7 @@ export class DataPlaneRun implements StoreWorld {
 		const store = new SimulatedStore(this, uuid, disk);
 		this.#requests.set(uuid, new SimulatedRequests(this, store));
 		this.stores.set(uuid, store);
+		this.#booted.push(store);
 		this.#bug?.(store, volume);
 		store.start();
 		const startClient = (
@@ -223,8 +282,11 @@ export class DataPlaneRun implements StoreWorld {
 
 	async #write({self, records}: SimulatedStore, path: BytePath): Promise<void> {
 		this.#focusOn([path]);
+		const before = new Map(this.#returned);
 		const version = await this.#requests.get(self)!.write(path);
 		if (version === undefined) return;
+		// Beside the random writers, which hardly pause, a state may combine writes from different moments.
+		if (this.#script !== undefined) this.#causes.push({path, version, before});
 		this.note(`${self[0]!}: writes version ${version} of ${path}`);
 		this.#returned.raise([[path, version]]);
 		this.#focusOn([path]);
@@ -308,8 +370,10 @@ export class DataPlaneRun implements StoreWorld {
 		this.volume.clock.after(durationMs, () => {
 			this.note(`${self[0]!}: continues`);
 			this.#faulty.delete(self);
-			if (fault === 'crash') this.#boot(self, mirror.disk);
-			else {
+			if (fault === 'crash') {
+				this.#boot(self, mirror.disk);
+				this.#connect();
+			} else {
 				Object.assign(mount, {isConnected: true, isSlow: false});
 				clock.resume();
 			}
@@ -333,6 +397,9 @@ export class DataPlaneRun implements StoreWorld {
 				PATHS.some(path => mirror.disk.versions.get(path) !== versions.get(path))
 			)
 				return 'P4: a mirror that counts as current would serve an old file without quorum';
+		const states = [this.#followed, ...[...this.stores.values()].map(({consumers}) => consumers.scanned)];
+		if (states.some(state => CONSUMED.some(path => state?.get(path) !== versions.get(path))))
+			return 'P27: a follower or a hook never gets a change';
 		return writers.names.size > 0 ? 'an announcement is never removed' : undefined;
 	}
 }

@@ -16,6 +16,8 @@ export class SimulatedMirror {
 	readonly disk: MirrorDisk;
 	/** Emitted when `update` has work. */
 	readonly changed = new TaskEvent();
+	readonly advanced = new TaskEvent();
+	readonly obstacle = undefined;
 	/** The last arguments of `setBasis`. */
 	basis: {readonly scanStamp: bigint; readonly syncEpoch: number} | undefined;
 	/** The paths to copy, each with the position of its last change. */
@@ -49,6 +51,10 @@ export class SimulatedMirror {
 		}
 	}
 
+	recheck(paths: readonly BytePath[]): void {
+		for (const path of paths) this.enqueue(path);
+	}
+
 	requestFullScan(): void {
 		this.#scansRequested++;
 		this.changed.emit();
@@ -79,5 +85,6 @@ export class SimulatedMirror {
 			this.disk.pending.delete(path);
 		}
 		this.#scansDone = requested;
+		this.advanced.emit();
 	}
 }

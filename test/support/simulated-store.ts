@@ -1,6 +1,6 @@
 /**
- * One hekafsd in the data plane's simulation. The leases, the journal, the transactions, the quiescer and the gate are the
- * real classes, connected as in src/store/assemble.ts. The mirror and the control loop are models, and there is no history.
+ * One hekafsd in the data plane's simulation. The leases, the journal, the transactions, the quiescer, the gate,
+ * the hints and the watches are the real classes, connected as in src/store/assemble.ts. The mirror and the control loop are models, and there is no history.
  */
 import assert from 'node:assert/strict';
 import {createGateBuffer, Gate} from '../../src/membership/gate.ts';
@@ -16,11 +16,14 @@ import {type WritersBinder} from '../../src/store/lease/writers-directory.ts';
 import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {BarrierWatcher} from '../../src/store/transaction/barrier-watcher.ts';
 import {type TransactionOutcome, Transactions} from '../../src/store/transaction/transactions.ts';
+import {Changes} from '../../src/store/watch/changes.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
 import {type CoalescingClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskEvent, type TaskRunner, type TaskSchedule} from '../../src/system/util/tasks.ts';
-import {sleep} from '../../src/system/util/wait.ts';
+import {sleep, withTimeout} from '../../src/system/util/wait.ts';
 import {type SeededRandom} from './fake-clock.ts';
+import {openModelTree, type SeenState, SimulatedConsumers} from './simulated-consumers.ts';
 import {type MirrorDisk, SimulatedMirror} from './simulated-mirror.ts';
 import {type PlannedCommit, SimulatedMount, type SimulatedVolume} from './simulated-volume.ts';
 import {createStoreNode} from './store-node.ts';
@@ -39,6 +42,8 @@ export interface StoreWorld {
 	atStep(store: SimulatedStore, step: string): Promise<void>;
 	/** Called after a mirror has replaced a file. */
 	onMirrored(disk: MirrorDisk): void;
+	/** Called with each state that a process's hook gets. */
+	onScan(store: SimulatedStore, state: SeenState): void;
 }
 
 const CONTROL_LOOP_MS = 500;
@@ -117,6 +122,8 @@ export class SimulatedStore {
 	readonly quiescer: Quiescer;
 	readonly barriers: BarrierWatcher;
 	readonly transactions: Transactions;
+	readonly changes: Changes;
+	readonly consumers: SimulatedConsumers;
 	/** While set, `table` has this time. See `SimulatedRequests`. */
 	tableTimeMs: number | undefined;
 	readonly #world: StoreWorld;
@@ -171,11 +178,13 @@ export class SimulatedStore {
 				close: () => undefined,
 			},
 			overlay: () => overlay,
-			onRecords: (from, records) =>
-				mirror.applyRemoteRecords(from === self ? records.filter(({transaction}) => transaction) : records),
+			onRecords: (...event) => this.changes.addJournaled(...event),
+			onQueued: queued => this.changes.addQueued(queued),
+			mayHaveNewRecords: () => this.changes.mayHaveNewRecords,
 			onMissing: () => {
 				log('a journal has a gap');
 				mirror.requestFullScan();
+				this.changes.tree.mark('', true);
 			},
 		}));
 		this.leases = new Leases({
@@ -228,12 +237,37 @@ export class SimulatedStore {
 			isServer: () => true,
 			requireLocks: async () => Promise.resolve(),
 		});
+		this.changes = new Changes({
+			node,
+			start: this.records.counter,
+			journal,
+			quiescer: this.quiescer,
+			barriers: this.barriers,
+			transactions: this.transactions,
+			leases: () => this.leases,
+			getMirror: () => mirror,
+			openTree: covers => openModelTree(this, covers),
+			members: {listOthers: listPeers, isDown: () => false, getDigest: () => ''},
+			transport: {
+				sendHint: async (uuid, hint, timeoutMs) =>
+					this.#sendHint(uuid, timeoutMs, ({changes}) => changes.hints.receive({...hint, from: self})),
+				askCounter: async (uuid, position, timeoutMs) =>
+					this.#send(uuid, timeoutMs, ({changes}) => changes.hints.describe(position)),
+			},
+			hasWatchers: () => false,
+			onUnseenRecords: () => undefined,
+		});
+		this.consumers = new SimulatedConsumers(this, node.tasks, volume.makeDirectory(), state =>
+			world.onScan(this, state),
+		);
 	}
 
 	start(): void {
 		const {mirror} = this;
 		this.journal.start();
 		this.transactions.start();
+		this.changes.hints.start();
+		this.#world.volume.holdClock(this.consumers.hooks.reload());
 		this.run('set the gate', {atLeastEveryMs: CONTROL_LOOP_MS}, async () => {
 			const state = this.mount.isConnected ? 'open' : 'refusing';
 			// Cast: the simulation has only one mount.
@@ -269,6 +303,36 @@ export class SimulatedStore {
 		return this.mount.request(() => this.#world.volume.versions.get(path)!);
 	}
 
+	/** Sends a request to another node's process. Throws HekafsError HEKAFS_PEER_UNREACHABLE. */
+	async #send<T>(
+		uuid: NodeUuid,
+		timeoutMs: number,
+		handle: (peer: SimulatedStore) => T,
+		delayMs = 0,
+	): Promise<T> {
+		const peer = this.#world.stores.get(uuid)!;
+		const fail = (): never => {
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no response');
+		};
+		const exchange = async (): Promise<T> => {
+			await sleep(peer.clock, this.mount.pickDelay() + delayMs);
+			const reply = this.mount.isConnected && peer.mount.isConnected ? handle(peer) : fail();
+			await sleep(this.clock, this.mount.pickDelay());
+			return reply;
+		};
+		return withTimeout(exchange(), timeoutMs, fail, this.clock);
+	}
+
+	async #sendHint<T>(uuid: NodeUuid, timeoutMs: number, handle: (peer: SimulatedStore) => T): Promise<T> {
+		const {random} = this.#world;
+		const fate = random.pick(['lost', 'late', 'repeated', '', '', '']);
+		if (fate !== '') this.#world.note(`a hint is ${fate}`);
+		if (fate === 'lost') throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no connection');
+		if (fate === 'repeated')
+			void Promise.allSettled([this.#send(uuid, timeoutMs, handle, random.below(2000))]);
+		return this.#send(uuid, timeoutMs, handle, fate === 'late' ? random.below(800) : 0);
+	}
+
 	/** As `Mirror.#check`. */
 	async #checkMirror(): Promise<void> {
 		const {basis} = this.mirror;
@@ -285,5 +349,6 @@ export class SimulatedStore {
 		await this.barriers.wait(path);
 		disk.versions.set(path, version);
 		this.#world.onMirrored(disk);
+		this.changes.tree.mark(path, false);
 	}
 }

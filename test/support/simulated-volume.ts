@@ -19,6 +19,7 @@ import {AT_FDCWD, cstring} from '../../src/system/posix/libc.ts';
 import {statx, STATX_SIZE} from '../../src/system/posix/statx.ts';
 import {assumeBytePath, type BytePath, listAncestors} from '../../src/system/util/byte-path.ts';
 import {type Clock, sleep} from '../../src/system/util/wait.ts';
+import {setOf} from './sample-set.ts';
 import {type SeededRandom} from './fake-clock.ts';
 import {MemoryJournal} from './memory-journal.ts';
 import {MemoryWriters, MemoryWritersVolume} from './memory-writers.ts';
@@ -107,6 +108,11 @@ export class SimulatedVolume implements AsyncDisposable {
 		return commit;
 	}
 
+	/** Creates a directory for the local files of a process. */
+	makeDirectory(): string {
+		return fs.mkdtempSync(join(this.#base, 'node-'));
+	}
+
 	/** Lists the IDs of the transactions that have a directory. */
 	listTransactions(): string[] {
 		const directory = join(this.#root, TRANSACTIONS);
@@ -120,7 +126,7 @@ export class SimulatedVolume implements AsyncDisposable {
 
 	/** Stops the clock until real I/O has ended, so that its duration does not change the schedule. */
 	holdClock(work: Promise<unknown>): void {
-		this.#realWork = Promise.allSettled([work]);
+		this.#realWork = Promise.allSettled([this.#realWork, work]);
 	}
 
 	/** Advances the clock by `ms`, or until `isDone` returns true. */
@@ -174,6 +180,7 @@ interface SimulatedBacking extends Backing {
 /** A node's private mount, which delays each request and its reply. */
 export class SimulatedMount {
 	readonly generation = 1;
+	readonly set = setOf(1, 1, 2, 3);
 	isConnected = true;
 	/** Whether the delays are mostly longer than a lease. */
 	isSlow = false;

@@ -54,6 +54,14 @@ const setRequestSchema = z.object({
 	turnMs: counterSchema.optional(),
 });
 
+const hintSchema = z.object({
+	setId: z.string().nullable(),
+	start: counterSchema,
+	counter: counterSchema,
+	records: z.array(z.string()).readonly(),
+});
+const hintPositionSchema = z.object({after: counterSchema.nullable()});
+
 const decisionSchema = z.enum(['go', 'abort']);
 const questionSchema: z.ZodType<ChangeCommand> = z.discriminatedUnion('kind', [
 	z.object({kind: z.enum(['prepare', 'abandon', 'start'])}),
@@ -184,6 +192,13 @@ export const PEER_ENDPOINTS = {
 			z.object({kind: z.enum(['hold', 'release']), id: z.uuid()}),
 		]),
 		reply: z.object({startedMs: z.number(), counter: z.number()}),
+	},
+	/** The sender's latest journal records; see `Hint`. HekaFS 0.6.0 lacks this and the next. */
+	'/v1/peer/hint': {handler: 'hints.receive', request: hintSchema, reply: hintPositionSchema},
+	'/v1/peer/counter': {
+		handler: 'hints.describe',
+		request: hintPositionSchema,
+		reply: hintSchema.extend({epoch: z.string(), keyring: z.string(), isCommitting: z.boolean()}),
 	},
 	/** Reads the grants again, and reports their last contacts. Version 0.5.0 lacks this. */
 	'/v1/peer/grants': {handler: 'grants.sync', reply: z.object({contacts: contactsSchema})},

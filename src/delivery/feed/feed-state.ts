@@ -300,10 +300,15 @@ export class FeedState {
 	}
 
 	/** Returns the batch for a follower that has `base`; without one, the batch has all entries. */
-	encodeBatch(base: FeedManifest | undefined): readonly Buffer[] {
+	encodeBatch(base: FeedManifest | undefined, isDeployment = false): readonly Buffer[] {
 		let batch = this.#batches.get(base)?.deref();
 		if (batch !== undefined) return batch;
-		const header: FeedHeader = {release: this.release, version: this.version, isFull: base === undefined};
+		const header: FeedHeader = {
+			release: this.release,
+			version: this.version,
+			isFull: base === undefined,
+			...(isDeployment && {isDeployment}),
+		};
 		const removed = [...(base?.keys() ?? [])].filter(path => !this.manifest.has(path));
 		batch = joinChunks([
 			encodeItem({type: 'begin', header}),

@@ -1,43 +1,25 @@
 /**
  * Publishes the committed states of some directories, for all followers whose grants have those directories.
  *
- * Invariants: a state is published only if no transaction was under way after it had been read, and every path that the
- * journals had named by then has been read again. It therefore has each transaction entirely or not at all. A follower's
- * first state includes every change that was complete when it connected, so no member can take it back to an older state.
- * That needs no position, which would reveal the activity in other directories.
+ * Each state is one that the store has confirmed, so it has each transaction entirely or not at all. A follower's first
+ * state includes every change that was complete when it connected, so no member can take it back to an older state. That
+ * needs no position, which would reveal the activity in other directories.
  */
-import {type JournalRecord} from '../../store/journal/format.ts';
 import {type TreeAccess} from '../../store/tree/reader.ts';
+import {type ChangedPaths, type TreeSource, type TreeWatch} from '../../store/watch/source.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath, getBaseName, isWithin, joinPath, toBytePath} from '../../system/util/byte-path.ts';
-import {limitDutyCycle, type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
+import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
+import {limitBursts, type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type FeedEntry, type FeedManifest, FeedReader, FeedState} from './feed-state.ts';
 
-/** After this many readings, a writer that never pauses no longer delays a state. A transaction always does. */
-const ROUNDS_MAX = 3;
 /** A follower with an older version gets all files. */
 const MANIFESTS_MAX = 8;
 
-/** Access to the tree, for one reading. */
-interface SettledTree {
-	readonly tree: TreeAccess;
-	/** The paths that may have changes for which neither a record nor a difference was delivered yet. */
-	readonly unreported: readonly BytePath[];
-}
-
-/** How thoroughly `FeedSource.settle` collects the changes of running writers. */
-export type Settling = 'none' | 'closed files' | 'open files';
-
-/** The tree of a member. The methods reject while it has no quorum. */
-export interface FeedSource {
+export interface FeedOptions {
+	readonly source: Pick<TreeSource, 'watch'>;
+	/** Of the member. Absolute links into it are made relative. */
 	readonly mountpoint: string;
-	/**
-	 * Waits for the transactions in some directories, and delivers the records of the changes that are complete.
-	 * @param reads How many paths the caller is going to read.
-	 */
-	settle(directories: readonly BytePath[], settling: Settling, reads: number): Promise<SettledTree>;
-	/** As `BarrierWatcher.isBarred`. */
-	isBarred(directories: readonly BytePath[]): Promise<boolean>;
+	readonly tasks: TaskRunner;
 }
 
 /** The states of one set of directories. */
@@ -45,22 +27,17 @@ export class Feed {
 	readonly directories: readonly BytePath[];
 	/** Fires after a new state. */
 	readonly changed = new TaskEvent();
-	readonly #source: FeedSource;
+	readonly #watch: TreeWatch;
 	readonly #reader: FeedReader;
 	readonly #tasks: TaskRunner;
 	readonly #task: Task;
-	/** By version, oldest first. */
-	readonly #manifests = new Map<string, FeedManifest>();
+	/** By version, oldest first. `deployments` is `#deployments` in that state. */
+	readonly #manifests = new Map<string, {readonly manifest: FeedManifest; readonly deployments: number}>();
+	/** Counts the states that a transaction has led to. */
+	#deployments = 0;
 	#state: FeedState | undefined;
-	/** The paths to read, as for `FeedReader.update`. */
-	#marks = new Map<BytePath, boolean>();
-	/** Whether the root or another ancestor may have changed. Every reading includes them. */
-	#hasAncestorMark = false;
-	#hasTransactionMarks = false;
 	/** Whether the reader has changes that are in no state. */
 	#isAhead = true;
-	/** By inode number; built on demand. */
-	#paths: Map<string, BytePath[]> | undefined;
 	#waiters: Array<{resolve: () => void; reject: (error: unknown) => void}> = [];
 	#failingSinceMs: number | undefined;
 	#isStopped = false;
@@ -68,18 +45,16 @@ export class Feed {
 	/** @param findShared See `FeedReader`. */
 	constructor(
 		directories: readonly BytePath[],
-		source: FeedSource,
-		tasks: TaskRunner,
+		{source, mountpoint, tasks}: FeedOptions,
 		findShared: (path: BytePath) => Iterable<FeedEntry | undefined> = () => [],
 	) {
 		this.directories = directories;
-		this.#source = source;
 		this.#tasks = tasks;
-		this.#reader = new FeedReader(directories, source.mountpoint, findShared);
+		this.#reader = new FeedReader(directories, mountpoint, findShared);
 		// Followers that connect again and again cannot keep the member busy.
-		const schedule = {atLeastEveryMs: Infinity, pauseMs: limitDutyCycle(2 / 3, 2000)};
+		const schedule = {atLeastEveryMs: Infinity, pauseMs: limitBursts(tasks.clock, 1 / 2, 2000)};
 		this.#task = tasks.run('read the files of followers', schedule, async () => this.#run());
-		this.mark('', true);
+		this.#watch = source.watch({listDirectories: () => directories, onChange: this.#task.wake});
 	}
 
 	/** The last published state. Valid once `sync` has resolved. */
@@ -107,77 +82,32 @@ export class Feed {
 
 	/** Returns the batch that takes a follower from a version to `state`. */
 	encodeBatch(version: string | null): readonly Buffer[] {
-		return this.state.encodeBatch(this.#manifests.get(version ?? ''));
+		const base = this.#manifests.get(version ?? '');
+		return this.state.encodeBatch(base?.manifest, base !== undefined && base.deployments < this.#deployments);
 	}
 
 	/**
 	 * Resolves when `state` has every change that is complete now. Concurrent calls share the work.
-	 * @throws As `FeedSource`.
+	 * @throws As `TreeWatch.read`.
 	 */
 	async sync(): Promise<void> {
 		this.#task.wake();
 		return new Promise((resolve, reject) => this.#waiters.push({resolve, reject}));
 	}
 
-	/**
-	 * Schedules the reading of any path of the tree.
-	 * @param isDeep Whether everything below it may have changed too.
-	 * @returns Whether that concerns the directories.
-	 */
-	mark(path: BytePath, isDeep: boolean): boolean {
-		const isInside = this.directories.some(directory => isWithin(path, directory));
-		const paths = isInside
-			? [path]
-			: this.directories.filter(directory => isDeep && isWithin(directory, path));
-		for (const each of paths) this.#marks.set(each, isDeep || this.#marks.get(each) === true);
-		const isAncestor = !isInside && this.directories.some(directory => isWithin(directory, path));
-		this.#hasAncestorMark ||= isAncestor;
-		if (isInside || isAncestor) this.#task.wake();
-		return isInside || isAncestor;
-	}
-
-	/** Schedules the reading of what a record may have changed. */
-	addRecord({operation, path, to, errno, inodes, transaction}: JournalRecord): void {
-		const [file, ...parents] = inodes ?? [];
-		const isDeep = operation === 'rename' || operation === 'exchange';
-		// The record lacks a file's other links, and its path is outdated if another node has renamed an open file.
-		const paths = [...this.#findPaths(file)];
-		for (const [i, name] of [path, to].entries()) {
-			if (name === null) continue;
-			const base = getBaseName(toBytePath(name));
-			paths.push(toBytePath(name), ...this.#findPaths(parents[i]).map(parent => joinPath(parent, base)));
-		}
-		if (path === null && file == null && errno === 0) this.mark('', true);
-		for (const each of paths)
-			if (this.mark(each, isDeep) && transaction !== undefined) this.#hasTransactionMarks = true;
-	}
-
 	stop(): void {
 		this.#isStopped = true;
+		this.#watch[Symbol.dispose]();
 		void this.#task.stop();
 		for (const {reject} of this.#waiters.splice(0)) reject(new Error('the feed has stopped'));
 	}
 
-	#findPaths(ino: string | null | undefined): readonly BytePath[] {
-		if (ino == null) return [];
-		if (this.#paths === undefined) {
-			this.#paths = new Map();
-			for (const [path, entry] of this.#reader.entries)
-				this.#paths.set(entry.ino, [...(this.#paths.get(entry.ino) ?? []), path]);
-		}
-		return this.#paths.get(ino) ?? [];
-	}
-
-	get #hasMarks(): boolean {
-		return this.#marks.size > 0 || this.#hasAncestorMark;
-	}
-
 	async #run(): Promise<void> {
 		const waiters = this.#waiters.splice(0);
-		if (waiters.length === 0 && !this.#hasMarks && !this.#isAhead && !this.isFailing) return;
+		if (waiters.length === 0 && !this.#watch.hasChanges) return;
 		try {
-			await this.#readUntilStable(waiters.length > 0);
-			if (this.#isAhead) this.#publish();
+			const {hasCommit} = await this.#watch.read(async (...args) => this.#read(...args), waiters.length > 0);
+			if (this.#isAhead) this.#publish(hasCommit);
 			this.#failingSinceMs = undefined;
 			for (const {resolve} of waiters) resolve();
 		} catch (error) {
@@ -187,56 +117,28 @@ export class Feed {
 		}
 	}
 
-	/** A reading that finds nothing new proves that the entries have all existed together. */
-	async #readUntilStable(isSync: boolean): Promise<void> {
-		for (let round = 0; ; round++) {
-			if (this.#isStopped) throw new Error('the feed has stopped');
-			const first = isSync ? 'open files' : this.#isAhead ? 'closed files' : 'none';
-			const reads = this.#state === undefined && round === 0 ? Infinity : this.#marks.size;
-			const {tree, unreported} = await this.#source.settle(
-				this.directories,
-				round === 0 ? first : 'closed files',
-				reads,
-			);
-			if (isSync && round === 0) {
-				for (const path of unreported) this.mark(path, true);
-				// `settle` collects only the changes within the directories.
-				this.#hasAncestorMark = true;
-			}
-			const hasChanged = await this.#read(tree);
-			const isStable = !hasChanged || round + 1 >= ROUNDS_MAX;
-			if (!this.#isAhead) return;
-			if (!(await this.#source.isBarred(this.directories)) && isStable && !this.#hasTransactionMarks) return;
-		}
+	/** A change above the directories concerns their attributes, which every update reads, or all of them. */
+	async #read(tree: TreeAccess, changes: ChangedPaths): Promise<void> {
+		const paths = new Map(
+			[...changes].filter(([path]) => this.directories.some(each => isWithin(path, each))),
+		);
+		for (const directory of this.directories)
+			if (changes.entries().some(([path, isDeep]) => isDeep && isWithin(directory, path)))
+				paths.set(directory, true);
+		const wasAhead = this.#isAhead;
+		// An update that fails can have changed some entries.
+		this.#isAhead = true;
+		this.#isAhead = (await this.#reader.update(tree, paths)) || wasAhead;
 	}
 
-	/** Reads the marked paths. @returns Whether any has changed. */
-	async #read(tree: TreeAccess): Promise<boolean> {
-		const [marks, hasMarks] = [this.#marks, this.#hasMarks];
-		this.#marks = new Map();
-		[this.#hasAncestorMark, this.#hasTransactionMarks] = [false, false];
-		if (!hasMarks) return false;
-		let hasChanged = true;
-		try {
-			hasChanged = await this.#reader.update(tree, marks);
-			return hasChanged;
-		} catch (error) {
-			// Not through `mark`, which would cancel the task's backoff.
-			for (const path of this.directories) this.#marks.set(path, true);
-			throw error;
-		} finally {
-			this.#isAhead ||= hasChanged;
-			if (hasChanged) this.#paths = undefined;
-		}
-	}
-
-	#publish(): void {
+	#publish(hasCommit: boolean): void {
 		this.#isAhead = false;
 		const state = new FeedState(this.#reader.listPublished());
 		if (state.version === this.#state?.version) return;
 		this.#state = state;
 		this.#manifests.delete(state.version);
-		this.#manifests.set(state.version, state.manifest);
+		if (hasCommit) this.#deployments++;
+		this.#manifests.set(state.version, {manifest: state.manifest, deployments: this.#deployments});
 		for (const version of [...this.#manifests.keys()].slice(0, -MANIFESTS_MAX))
 			this.#manifests.delete(version);
 		this.changed.emit();

@@ -4,15 +4,15 @@ import {LRUCache} from 'lru-cache';
 import {type FollowerQuestion, type ListedFollower} from '../rollout/protocol.ts';
 import {COMMITS_MAX} from '../rollout/commit-results.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {type JournalRecord} from '../../store/journal/format.ts';
+import {type Commit, type CommitSource, type TreeSource} from '../../store/watch/source.ts';
 import {HekafsError, DisclosedError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath, findCommonAncestor, isWithin, toBytePath} from '../../system/util/byte-path.ts';
-import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {type BytePath, findCommonAncestor, isWithin} from '../../system/util/byte-path.ts';
+import {type Task} from '../../system/util/tasks.ts';
 import {type HookQuestion, identifyFollower} from './protocol.ts';
 import {type FollowerRequest} from '../rollout/endpoints.ts';
 import {encodeNotice} from './feed-state.ts';
-import {Feed, type FeedSource} from './feed.ts';
+import {Feed, type FeedOptions} from './feed.ts';
 import {FORGET_MS, intersectPaths} from '../rollout/turn-table.ts';
 
 /** A follower that has accepted no data for this long loses its stream, which would retain an old state. */
@@ -75,17 +75,13 @@ interface KnownFollower {
 	silentSinceMs: number | undefined;
 }
 
-export interface FollowerHubOptions {
+export interface FollowerHubOptions extends FeedOptions {
 	readonly self: NodeUuid;
-	readonly source: FeedSource;
-	readonly tasks: TaskRunner;
-	readonly hasQuorum: () => boolean;
+	readonly source: Pick<TreeSource, 'watch' | 'getMount'> & CommitSource;
 	/** Returns the grants that are neither revoked nor expired. */
 	readonly listGrants: () => readonly FollowedGrant[];
 	/** Called before a follower gets a state that has private files. Never rejects. */
 	readonly recordRead?: (context: FollowerContext) => Promise<void>;
-	/** Delivers all records so far to `addRecords`. */
-	readonly readJournals: () => Promise<void>;
 }
 
 /** Removes the directories that are within another. */
@@ -99,7 +95,7 @@ export class FollowerHub {
 	readonly #followers = new Map<NodeUuid, KnownFollower>();
 	/** The changed paths, by transaction. */
 	readonly #transactions = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
-	/** By question: the reading of the journals, and the path that concerns each grant. */
+	/** By question: the wait for the commits, and the path that concerns each grant. */
 	readonly #questions = new LRUCache<
 		string,
 		{read: Promise<unknown>; paths: Map<string, BytePath | undefined>}
@@ -112,26 +108,11 @@ export class FollowerHub {
 		const atLeastEveryMs = (): number =>
 			this.hasFeeds || this.#followers.size > 0 ? times.followerHeartbeatMs : Infinity;
 		this.#ticks = options.tasks.run('send heartbeats to followers', {atLeastEveryMs}, () => this.#tick());
+		options.source.onCommit(commit => this.#addCommit(commit));
 	}
 
 	get hasFeeds(): boolean {
 		return this.#feeds.size > 0;
-	}
-
-	/** Call with the records of all nodes. */
-	addRecords(records: readonly JournalRecord[]): void {
-		for (const record of records) {
-			for (const {feed} of this.#feeds.values()) feed.addRecord(record);
-			const {transaction, path, to} = record;
-			if (transaction === undefined) continue;
-			const paths = this.#transactions.get(transaction.id) ?? new Set<BytePath>();
-			this.#transactions.set(transaction.id, paths.add(toBytePath(to ?? path!)));
-		}
-	}
-
-	/** See `Feed.mark`. */
-	mark(path: BytePath, isDeep: boolean): void {
-		for (const {feed} of this.#feeds.values()) feed.mark(path, isDeep);
 	}
 
 	/**
@@ -220,7 +201,10 @@ export class FollowerHub {
 		if (question === undefined || followers.length === 0) return followers.map(each => this.#describe(each));
 		const {id, kind, only, run} = question;
 		const known = this.#questions.get(id) ?? {
-			read: kind === 'transaction' ? this.#options.readJournals().catch(() => undefined) : Promise.resolve(),
+			read:
+				kind === 'transaction'
+					? this.#options.source.flushCommits().catch(() => undefined)
+					: Promise.resolve(),
 			paths: new Map<string, BytePath | undefined>(),
 		};
 		this.#questions.set(id, known);
@@ -241,7 +225,7 @@ export class FollowerHub {
 
 	/** Sends heartbeats, ends the streams that are stalled or cannot be kept current, and forgets what is gone. */
 	#tick(): void {
-		const [nowMs, hasQuorum] = [this.#now(), this.#options.hasQuorum()];
+		const [nowMs, hasQuorum] = [this.#now(), this.#options.source.getMount() !== undefined];
 		const isCutOff = !hasQuorum && nowMs - this.#quorumMs > times.turnLostMs;
 		if (hasQuorum) this.#quorumMs = nowMs;
 		for (const [key, {feed, streams, usedMs}] of this.#feeds) {
@@ -263,6 +247,13 @@ export class FollowerHub {
 				this.#followers.delete(id);
 	}
 
+	#addCommit({id, paths}: Commit): void {
+		if (this.#options.listGrants().length === 0) return;
+		const known = this.#transactions.get(id) ?? new Set<BytePath>();
+		for (const path of paths) known.add(path);
+		this.#transactions.set(id, known);
+	}
+
 	#listOfGrant({id}: FollowedGrant): KnownFollower[] {
 		return [...this.#followers.values()].filter(({grant}) => grant.id === id);
 	}
@@ -272,12 +263,11 @@ export class FollowerHub {
 	}
 
 	#openFeed(directories: readonly BytePath[]) {
-		const {source, tasks} = this.#options;
 		if (!this.hasFeeds) this.#ticks.wake();
 		const key = directories.join('\0');
 		const findShared = (path: BytePath) => [...this.#feeds.values()].map(({feed}) => feed.findEntry(path));
 		const shared = this.#feeds.get(key) ?? {
-			feed: new Feed(directories, source, tasks, findShared),
+			feed: new Feed(directories, this.#options, findShared),
 			streams: new Set<Stream>(),
 			usedMs: 0,
 		};
@@ -339,10 +329,7 @@ export class FollowerHub {
 		directories: readonly BytePath[],
 	): BytePath | undefined {
 		const changed = kind === 'transaction' ? this.#transactions.get(id) : undefined;
-		const paths =
-			changed === undefined
-				? intersectPaths([path], directories)
-				: [...changed].filter(each => directories.some(directory => isWithin(each, directory)));
+		const paths = intersectPaths([...(changed ?? [path])], directories);
 		return paths.length === 0 ? undefined : findCommonAncestor(paths);
 	}
 

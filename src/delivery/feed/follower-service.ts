@@ -4,11 +4,9 @@ import {type FollowerQuestion, type ListedFollower, type TurnRecord} from '../ro
 import {type HookService} from '../hooks/hook-service.ts';
 import {type RelayedTurns, type TurnPeers} from '../rollout/hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {type JournalRecord} from '../../store/journal/format.ts';
 import {HekafsError, DisclosedError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
-import {type Task} from '../../system/util/tasks.ts';
+import {type BytePath} from '../../system/util/byte-path.ts';
 import {pollUntil, sleep} from '../../system/util/wait.ts';
 import {identifyFollower} from './protocol.ts';
 import {
@@ -34,8 +32,6 @@ export interface FollowerServiceOptions extends FollowerHubOptions {
 	readonly listSilencesMs: () => readonly number[];
 	readonly client: DeliveryClient;
 	readonly hooks: Pick<HookService, 'all' | 'getTurn'>;
-	/** See `Journal.pollFast`. */
-	readonly pollJournals: () => Promise<unknown>;
 }
 
 /** The followers of the cluster. Without a grant, it sends no request. */
@@ -43,9 +39,6 @@ export class FollowerService {
 	readonly hub: FollowerHub;
 	readonly #options: FollowerServiceOptions;
 	readonly #turns: TurnTable;
-	readonly #notices: Task;
-	/** When each member last said that it has no followers. */
-	readonly #idlePeers = new Map<NodeUuid, number>();
 	/** The first and the last failure of each member that has not listed its followers since. */
 	readonly #silentPeers = new Map<NodeUuid, {readonly firstMs: number; readonly lastMs: number}>();
 	#batch: {readonly records: TurnRecord[]; readonly sent: Promise<void>} | undefined;
@@ -55,9 +48,6 @@ export class FollowerService {
 		const isValid = (id: string): boolean => listGrants().some(grant => grant.id === id);
 		this.hub = new FollowerHub(options);
 		this.#turns = new TurnTable(tasks.clock.now, isValid);
-		this.#notices = tasks.run('tell the members with followers of changes', {atLeastEveryMs: Infinity}, () =>
-			this.#notifyPeers(),
-		);
 	}
 
 	/** The endpoints for followers. */
@@ -82,31 +72,13 @@ export class FollowerService {
 				readable: grant.read,
 				scope: computeHookScope(patterns, grant.read),
 			};
-			if (!this.#options.hasQuorum())
+			if (this.#options.source.getMount() === undefined)
 				throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
 			if (!this.#turns.add(record)) throw new DisclosedError('HEKAFS_BUSY', 'the grant has too many hooks');
 			await this.#replicateTurn(record);
 			return this.#turns.find(record, parallel);
 		},
 	};
-
-	/** Call with the records of all nodes. Other members poll the journals only every second, so they are told. */
-	onRecords(records: readonly JournalRecord[], areLocal: boolean): void {
-		const grants = this.#options.listGrants();
-		if (grants.length === 0) return;
-		this.hub.addRecords(records);
-		if (!areLocal) return;
-		const paths = records.flatMap(({path, to}) =>
-			[path, to].flatMap(name => (name === null ? [] : [toBytePath(name)])),
-		);
-		if (grants.some(({read}) => intersectPaths(paths, read).length > 0)) this.#notices.wake();
-	}
-
-	/** Handles `/v1/peer/granted-change`. */
-	readJournals(): DeliveryReply<'/v1/peer/granted-change'> {
-		if (this.hub.hasFeeds) void this.#options.pollJournals();
-		return {hasFollowers: this.hub.hasFeeds};
-	}
 
 	/** Handles `/v1/peer/followers`. */
 	async listOwn({
@@ -237,16 +209,6 @@ export class FollowerService {
 			this.#options.listPeers().map(async peer => this.#ask(peer, path, body)),
 		);
 		return replies.filter(reply => reply !== undefined);
-	}
-
-	#notifyPeers(): void {
-		const {listPeers, tasks} = this.#options;
-		for (const peer of listPeers()) {
-			if (tasks.clock.now() - (this.#idlePeers.get(peer) ?? -Infinity) < times.tickMs) continue;
-			void this.#ask(peer, '/v1/peer/granted-change', {}).then(
-				reply => reply?.hasFollowers === true || this.#idlePeers.set(peer, tasks.clock.now()),
-			);
-		}
 	}
 
 	/** Stores a record on all members that respond, and their own states here. */

@@ -20,6 +20,8 @@ export interface FeedHeader {
 	readonly version?: string | undefined;
 	/** Whether the batch has all entries. Otherwise it has the changes since the follower's version. */
 	readonly isFull?: boolean | undefined;
+	/** Whether a transaction has changed the follower's files since its version. 0.6.0 sends none. */
+	readonly isDeployment?: boolean | undefined;
 	readonly questions?: readonly HookQuestion[] | undefined;
 }
 

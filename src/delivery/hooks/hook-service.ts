@@ -4,22 +4,17 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {type Reason} from '../../membership/reason.ts';
 import {reasonFor} from '../../membership/reasons.ts';
 import {isRetryable} from '../../store/availability.ts';
-import {type JournalRecord} from '../../store/journal/format.ts';
+import {type Commit, type TreeSource, type TreeWatch} from '../../store/watch/source.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {type TreeAccess} from '../../store/tree/reader.ts';
-import {describeError, HekafsError} from '../../system/errors.ts';
-import {
-	assumeBytePath,
-	type BytePath,
-	getParentPath,
-	pathToBytes,
-	toBytePath,
-} from '../../system/util/byte-path.ts';
+import {describeError} from '../../system/errors.ts';
+import {assumeBytePath, type BytePath, getParentPath} from '../../system/util/byte-path.ts';
 import {compileGlobs} from '../../system/util/globs.ts';
-import {limitDutyCycle, type Task, type TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
+import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {mergeCalls} from '../../system/util/wait.ts';
 import {type CommitHookResults, CommitResults} from '../rollout/commit-results.ts';
-import {type HookTree, ReplacementDetector, scanTree} from './hook-scan.ts';
+import {type HookTreeScan, ReplacementDetector, scanTree} from './hook-scan.ts';
+import {decodePath} from './hook-schedule.ts';
 import {HookTreeReader} from './hook-tree.ts';
 import {NO_TURN, type TurnPeers, type TurnState} from '../rollout/hook-turn.ts';
 import {HookStateStore} from './hook-state.ts';
@@ -31,28 +26,16 @@ const HOOK_TICK_MS = 100;
 /** The interval at other times. */
 const HOOK_IDLE_MS = 1000;
 
-/** The directory tree whose files the hooks watch. */
-export interface HookSource {
-	/** The absolute path at which hooks see the tree. */
-	readonly root: string;
-	/** Fires when `getView` may return something else. */
-	readonly viewChanged: TaskEvent;
-	/** Returns the same object for as long as reads are current; undefined while they may be stale. */
-	getView(): object | undefined;
-	/** Counts the states of the tree whose changes are not passed to `onRecords`. */
-	getEpoch(): number;
-	/** Returns access to the tree for one scan. Call it only while there is a view. */
-	open(): Promise<TreeAccess>;
-	/** Whether a transaction is changing any of these paths. Undefined stands for every path. */
-	isBarred(paths: ReadonlyArray<BytePath | undefined>): Promise<boolean>;
-}
-
 export interface HookServiceOptions {
 	/** Path of the plugin folder. */
 	readonly plugins: string;
 	/** A local directory for the state that survives a restart. */
 	readonly state: string;
-	readonly source: HookSource;
+	/** The absolute path at which hooks see the tree. */
+	readonly mountpoint: string;
+	readonly source: TreeSource;
+	/** Counts the states of the tree whose changes `source` does not report. */
+	readonly getEpoch: () => number;
 	readonly tasks: TaskRunner;
 	readonly peers: Pick<TurnPeers, 'self' | 'list' | 'ask' | 'relay' | 'isFollower' | 'testLinks'>;
 	readonly nameNode: (node: NodeUuid) => string;
@@ -98,16 +81,15 @@ interface TurnRequest {
 	readonly claim?: TurnState | undefined;
 }
 
-/** These operations can move or link a directory, and so affect paths that the record does not name. */
-const SUBTREE_OPERATIONS = new Set<JournalRecord['operation']>(['rename', 'exchange', 'symlink']);
-
 /** Scans the tree for changes and passes the result to the hooks. */
 export class HookService {
 	readonly commits = new CommitResults();
 	readonly #options: HookServiceOptions;
 	readonly #hooks: Hooks;
 	readonly #reader = new HookTreeReader();
-	readonly #linkedHooks = new LinkedHookFinder(async () => this.#openTree(new HookTreeReader()));
+	readonly #linkedHooks = new LinkedHookFinder(async () =>
+		new HookTreeReader().bind(await this.#options.source.view(), this.#options.mountpoint),
+	);
 	readonly #replacements = new ReplacementDetector();
 	/** `HookTreeScan.linked` of the last scan. */
 	#linked: ReadonlySet<BytePath> = new Set();
@@ -117,9 +99,12 @@ export class HookService {
 	#task: Task | undefined;
 	#wake = (): void => undefined;
 	#matches: (path: string) => boolean = () => false;
-	/** Whether a journal record has arrived that may affect a hook. */
+	/** Exists together with the hook loop. */
+	#watch: TreeWatch | undefined;
+	/** The top-level directories that the patterns and links reach. */
+	#directories: readonly BytePath[] = [];
 	#needsScan = false;
-	/** `HookSource.getEpoch` at the last scan. */
+	/** `getEpoch` at the last scan. */
 	#epoch: number | undefined;
 	/** The same for the last scan that the hooks have received. */
 	#recordedEpoch = Infinity;
@@ -138,14 +123,14 @@ export class HookService {
 		validate: (paths: readonly BytePath[]) => Promise<string | undefined>,
 	) {
 		this.#options = options;
-		const {plugins, state, source, changed, log, tasks, peers} = options;
+		const {plugins, state, mountpoint, source, changed, log, tasks, peers} = options;
 		const stateStore = new HookStateStore(join(state, 'hooks'));
 		this.#hooks = new Hooks({
 			directory: join(plugins, HOOKS_FOLDER),
 			stateStore,
-			root: source.root,
+			root: mountpoint,
 			validate,
-			peers: {...peers, tasks, canRun: () => source.getView() !== undefined},
+			peers: {...peers, tasks, canRun: () => source.getMount() !== undefined},
 			isOrigin: () => this.#isOrigin,
 			changed: () => {
 				this.#updateReason();
@@ -178,39 +163,26 @@ export class HookService {
 		this.#updateReason();
 		if (!changed || this.#isStopped) return false;
 		this.#matches = compileGlobs(this.#hooks.patterns);
+		this.#setLinked(this.#linked);
+		this.#epoch = undefined;
 		if (this.all.length === 0) this.#stopLoop();
 		else this.#task ??= this.#startLoop();
 		this.#requestScan();
 		return true;
 	}
 
-	/** Schedules a scan if a record, from any node, may affect a hook. */
-	onRecords(records: readonly JournalRecord[], areLocal: boolean): void {
-		if (records.some(({transaction}) => transaction !== undefined)) this.#isOrigin = areLocal;
-		for (const {operation, inodes} of records)
-			if (operation === 'write' && this.#reader.hasRead(inodes?.[0] ?? '')) this.#requestScan();
-		if (this.all.length > 0 && this.commits.addRecords(records)) this.#requestScan();
-		if (this.all.length === 0 || this.#needsScan) return;
-		const isAffected = records.some(
-			({errno, operation, path, to}) =>
-				errno === 0 &&
-				(path === null ||
-					SUBTREE_OPERATIONS.has(operation) ||
-					this.#matchesAnyHook(path) ||
-					(to !== null && this.#matchesAnyHook(to))),
-		);
-		if (isAffected) this.#requestScan();
+	/** Call with the transactions of all nodes. */
+	addCommit({id, paths, isLocal}: Commit): void {
+		this.#isOrigin = isLocal;
+		if (this.all.length === 0) return;
+		this.commits.addCommit(id, paths);
+		this.#requestScan();
 	}
 
 	/** Makes the hooks of some paths run, because their services may have loaded a change that has been reverted. */
 	onReversal(paths: readonly BytePath[]): void {
 		for (const hook of this.all) hook.recordReversal(paths);
 		if (this.all.length > 0) this.#requestScan();
-	}
-
-	/** Schedules a scan if a change that the mirror has found may affect a hook. See `ScanOptions.onDifference`. */
-	onMirrorDifference(path: BytePath, isSubtree: boolean): void {
-		if (this.all.length > 0 && (isSubtree || this.#matchesAnyHook(pathToBytes(path)))) this.#requestScan();
 	}
 
 	/**
@@ -284,14 +256,6 @@ export class HookService {
 		return linked && [...named, ...linked];
 	}
 
-	/** @throws HekafsError HEKAFS_MOUNT_LOST if the mount may show stale files. */
-	async #openTree(reader: HookTreeReader): Promise<HookTree> {
-		const {source} = this.#options;
-		if (source.getView() === undefined)
-			throw new HekafsError('HEKAFS_MOUNT_LOST', 'the mount is not verified');
-		return reader.bind(await source.open(), source.root);
-	}
-
 	/** The problem of the whole folder has its path as the name. */
 	#listUnusableNamed(hook: string): readonly UnusableHook[] {
 		return this.#hooks.listUnusable('').filter(({name}) => name === hook || isAbsolute(name));
@@ -306,12 +270,17 @@ export class HookService {
 		const {source, tasks} = this.#options;
 		// A coalesced timer can fire half its delay late.
 		const isDueSoon = (): boolean =>
-			source.getView() !== undefined && this.#isScanDue(this.#now() + 1.5 * HOOK_IDLE_MS);
+			source.getMount() !== undefined && this.#isScanDue(this.#now() + 1.5 * HOOK_IDLE_MS);
 		const schedule = {
-			on: [source.viewChanged],
+			on: [source.mountChanged],
 			atLeastEveryMs: () => (isDueSoon() ? HOOK_TICK_MS : HOOK_IDLE_MS),
 			pauseMs: (durationMs: number) => Math.max(HOOK_TICK_MS, limitDutyCycle(1 / 20, 5000)(durationMs)),
 		};
+		this.#watch = source.watch({
+			listDirectories: () => this.#directories,
+			isRelevant: (path, isDeep) => isDeep || this.#matchesAnyHook(path),
+			onChange: () => this.#wake(),
+		});
 		const task = tasks.run('scan the files of the hooks', schedule, async () => this.#tick());
 		this.#wake = mergeCalls(tasks.clock, HOOK_TICK_MS / 2, task.wake);
 		return task;
@@ -319,17 +288,23 @@ export class HookService {
 
 	#stopLoop(): void {
 		void this.#task?.stop();
-		this.#task = undefined;
+		this.#watch?.[Symbol.dispose]();
+		[this.#task, this.#watch] = [undefined, undefined];
 		this.#hooks.stop();
 	}
 
-	#matchesAnyHook(path: Uint8Array): boolean {
-		const name = toBytePath(path);
-		return (
-			this.#matches(Buffer.from(path).toString()) ||
-			this.#linked.has(name) ||
-			this.#linked.has(getParentPath(name))
-		);
+	#matchesAnyHook(path: BytePath): boolean {
+		return this.#matches(decodePath(path)) || this.#linked.has(path) || this.#linked.has(getParentPath(path));
+	}
+
+	/** @returns Whether there is a new path, whose changes the watch has ignored so far. */
+	#setLinked(linked: ReadonlySet<BytePath>): boolean {
+		const hasNew = !linked.isSubsetOf(this.#linked);
+		// A pattern that begins with a wildcard can reach any top-level directory.
+		const literal = this.#hooks.patterns.map(each => /^[\w.-]+(?=\/|$)/.exec(each)?.[0] ?? '');
+		const tops = [...literal, ...linked].map(path => assumeBytePath(path.split('/', 1)[0]!));
+		[this.#linked, this.#directories] = [linked, [...new Set(tops)]];
+		return hasNew;
 	}
 
 	#now(): number {
@@ -359,33 +334,32 @@ export class HookService {
 	}
 
 	#isScanDue(nowMs: number): boolean {
-		return this.#needsScan || this.#options.source.getEpoch() !== this.#epoch || this.#hooks.isDue(nowMs);
+		const hasChanges = this.#needsScan || this.#watch?.hasChanges === true;
+		return hasChanges || this.#options.getEpoch() !== this.#epoch || this.#hooks.isDue(nowMs);
 	}
 
 	async #tick(): Promise<void> {
-		const {source, log} = this.#options;
-		const view = source.getView();
-		const isDue = this.#isScanDue(this.#now());
-		if (!isDue || view === undefined) return;
+		const {source, mountpoint, getEpoch, log} = this.#options;
+		const [mount, watch] = [source.getMount(), this.#watch];
+		if (!this.#isScanDue(this.#now()) || mount === undefined || watch === undefined) return;
 		// Cleared before the scan: a change that is reported during the scan may be in a directory that was already
 		// listed.
 		this.#needsScan = false;
-		const epoch = (this.#epoch = source.getEpoch());
-		const {revision, queries} = this.commits;
+		const [epoch, {queries}] = [getEpoch(), this.commits];
+		const isLinearizable = epoch !== this.#epoch || queries.size > 0;
+		this.#epoch = epoch;
+		const scan = async (tree: TreeAccess, isRepeated = false): Promise<HookTreeScan> => {
+			const found = await scanTree(this.#hooks.patterns, this.#reader.bind(tree, mountpoint));
+			// The watch has ignored the changes of a new link's target during the scan.
+			if (!this.#setLinked(found.linked)) return found;
+			this.#needsScan ||= isRepeated;
+			return isRepeated ? found : scan(tree, true);
+		};
 		try {
-			const tree = await this.#openTree(this.#reader);
-			const {stamps, files, linked, overflow} = await scanTree(this.#hooks.patterns, tree);
-			// A pattern that begins with a wildcard can reach any top-level directory.
-			const reached = [
-				...this.#hooks.patterns.map(each => (/^[\w.-]+(\/|$)/.test(each) ? assumeBytePath(each) : undefined)),
-				...linked,
-			];
-			const isPartial = (await source.isBarred(reached)) || revision !== this.commits.revision;
-			// Discard the scan if it overlaps with a transaction, or the mount was abandoned in the meantime.
-			if (!isPartial && source.getView() === view && this.#task !== undefined) {
-				// A change of a new link's target was ignored during the scan.
-				if ([...linked].some(path => !this.#linked.has(path))) this.#needsScan = true;
-				this.#linked = linked;
+			const {stamps, files, linked, overflow} = (await watch.read(async tree => scan(tree), isLinearizable))
+				.result;
+			// Discard the scan if the mount was abandoned in the meantime.
+			if (source.getMount() === mount && this.#watch === watch) {
 				const replaced = this.#replacements.update(files, this.isValidated, this.#now());
 				if (epoch > this.#recordedEpoch + 1) for (const hook of this.all) hook.recordGap();
 				this.#recordedEpoch = epoch;
@@ -398,12 +372,13 @@ export class HookService {
 					`symbolic links lead to too many files, and are not followed from ${displayPath(overflow)} on`,
 			);
 		} catch (error) {
+			if (this.#watch !== watch) return;
 			// The control loop detects a lost mount on its own.
 			const problem = `no hook can run: ${describeError(error)}`;
 			if (problem !== this.#problem)
 				log(`hooks are paused because the tree cannot be scanned: ${describeError(error)}`);
 			this.#setProblem(problem, !isRetryable(error));
-			this.#needsScan = true;
+			this.#epoch = undefined;
 		}
 	}
 }

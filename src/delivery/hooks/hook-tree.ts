@@ -31,11 +31,6 @@ export class HookTreeReader {
 		sizeCalculation: () => 1,
 	});
 
-	/** Whether a scan has read the file with this inode number, of 16 hexadecimal digits. */
-	hasRead(ino: string): boolean {
-		return this.#summaries.has(ino);
-	}
-
 	/** Returns access to the tree for one scan. Its methods throw as those of `tree`. */
 	bind(tree: TreeAccess, mountpoint: string): HookTree {
 		return {

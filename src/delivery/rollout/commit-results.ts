@@ -1,7 +1,6 @@
 /** Collects the results of this node's hooks for recent transactions and for a path's present content, for `--wait`. */
 import {LRUCache} from 'lru-cache';
-import {type JournalRecord} from '../../store/journal/format.ts';
-import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
 import {type HookTreeScan} from '../hooks/hook-scan.ts';
 import {Hooks} from '../hooks/hooks.ts';
 
@@ -18,8 +17,6 @@ export interface CommitHookResults {
 
 /** Relates the runs of hooks to transactions. */
 export class CommitResults {
-	/** Counts the records of transactions. A scan during which it changes may have seen a part of one. */
-	revision = 0;
 	/** The paths of the transactions that no scan has seen yet, by ID. */
 	readonly #unscanned = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
 	/** The paths of the queries that no scan has seen yet, by ID. */
@@ -27,18 +24,11 @@ export class CommitResults {
 	readonly #results = new LRUCache<string, CommitHookResults>({max: COMMITS_MAX});
 	#previous: HookTreeScan['files'] = new Map();
 
-	/** @returns Whether any record belongs to a transaction. */
-	addRecords(records: readonly JournalRecord[]): boolean {
-		const {revision} = this;
-		for (const {transaction, path, to} of records) {
-			if (transaction === undefined) continue;
-			this.revision++;
-			this.#unscanned.set(
-				transaction.id,
-				(this.#unscanned.get(transaction.id) ?? new Set<BytePath>()).add(toBytePath(to ?? path!)),
-			);
-		}
-		return revision !== this.revision;
+	/** A transaction's paths can arrive in several calls. */
+	addCommit(id: string, paths: readonly BytePath[]): void {
+		const known = this.#unscanned.get(id) ?? new Set<BytePath>();
+		for (const path of paths) known.add(path);
+		this.#unscanned.set(id, known);
 	}
 
 	/**

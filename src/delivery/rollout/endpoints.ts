@@ -43,11 +43,6 @@ export const DELIVERY_ENDPOINTS = {
 		reply: turnRecordsSchema,
 		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: 64 * 1024},
 	},
-	/** The sender has journaled a change in the directory of a grant. */
-	'/v1/peer/granted-change': {
-		handler: 'followers.readJournals',
-		reply: z.object({hasFollowers: z.boolean()}),
-	},
 } as const;
 
 export type DeliveryPath = keyof typeof DELIVERY_ENDPOINTS;

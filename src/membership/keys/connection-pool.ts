@@ -51,17 +51,20 @@ const resolvesToPeer = async (name: string, socket: Socket): Promise<boolean> =>
 	return withTimeout(matches, LOOKUP_TIMEOUT_MS, () => true);
 };
 
-/** Holds at most one idle connection per endpoint. Idle connections do not keep the process alive. */
+/** A hint, a comparison of counters, a batch and a poll can be under way at once. */
+const IDLE_MAX = 4;
+
+/** Holds a few idle connections per endpoint. Idle connections do not keep the process alive. */
 export class ConnectionPool {
 	readonly #credentials: Credentials;
-	readonly #idle = new Map<string, IdleConnection>();
+	readonly #idle = new Map<string, IdleConnection[]>();
 
 	constructor(credentials: Credentials) {
 		this.#credentials = credentials;
 	}
 
 	/**
-	 * Runs a request on the endpoint's idle connection, or on a new one.
+	 * Runs a request on an idle connection to the endpoint, or on a new one.
 	 * @param request Must be idempotent: it runs again on a new connection if the peer has closed the idle one.
 	 * @throws The errors of `connectTls` and of `request`.
 	 */
@@ -74,7 +77,8 @@ export class ConnectionPool {
 		const {key} = this.#credentials;
 		const keep = (socket: TLSSocket, peerKey: Fingerprint): void =>
 			this.#add(name, {socket, peerKey, ownKey: key.fingerprint});
-		const idle = this.#idle.get(name);
+		// The last one, so that the others expire unless they are needed.
+		const idle = this.#idle.get(name)?.at(-1);
 		if (idle !== undefined) {
 			const {socket, ownKey, peerKey} = idle;
 			idle.remove();
@@ -93,7 +97,7 @@ export class ConnectionPool {
 	#add(name: string, connection: Omit<IdleConnection, 'remove'>): void {
 		const {socket, ownKey, peerKey} = connection;
 		const close = (): void => void socket.destroy();
-		if (this.#idle.has(name)) {
+		if ((this.#idle.get(name)?.length ?? 0) >= IDLE_MAX) {
 			close();
 			return;
 		}
@@ -103,10 +107,12 @@ export class ConnectionPool {
 			cancelTimer();
 			stopWatching();
 			socket.ref().off('close', remove).off('data', close);
-			this.#idle.delete(name);
+			const others = this.#idle.get(name)!.filter(each => each.socket !== socket);
+			if (others.length > 0) this.#idle.set(name, others);
+			else this.#idle.delete(name);
 		};
 		// Data that arrives now would pass for the response to the next request.
 		socket.unref().on('close', remove).on('data', close);
-		this.#idle.set(name, {...connection, remove});
+		this.#idle.getOrInsert(name, []).push({...connection, remove});
 	}
 }

@@ -65,11 +65,17 @@ export class FeedbackLoopFilter {
 	 * the old inode, and would miss all further changes.
 	 */
 	readonly #replaced = new Map<BytePath, readonly ReplayEvent[]>();
+	#reactedAtMs = -Infinity;
 
 	/** @param isWatched Whether a path has a watcher. */
 	constructor(files: () => JournalFiles | undefined, isWatched: (path: BytePath) => boolean) {
 		this.#files = files;
 		this.#isWatched = isWatched;
+	}
+
+	/** Whether a local client has recently written a file after an event for it, which can be the start of a loop. */
+	hasRecentReaction(nowMs: number): boolean {
+		return nowMs - this.#reactedAtMs <= REACTION_WINDOW_MS;
 	}
 
 	/** Records the changes made by this node's clients. Never rejects. */
@@ -83,6 +89,7 @@ export class FeedbackLoopFilter {
 		);
 		for (const [path, after] of written) {
 			const isReaction = nowMs - (this.#reportedAtMs.get(path) ?? -Infinity) <= REACTION_WINDOW_MS;
+			if (isReaction) this.#reactedAtMs = nowMs;
 			// If another node has written since, the current content is not what the local client wrote.
 			const known = isReaction && after !== null ? await this.#fingerprint(path, after) : undefined;
 			if (known !== undefined) this.#fingerprints.set(path, known);

@@ -18,7 +18,7 @@ import {readCtimeMs} from '../../system/backing/read-cache.ts';
 import {decodeStatx, getFileType, S_IFDIR} from '../../system/posix/statx.ts';
 import {times} from '../../system/times.ts';
 import {type CoalescingClock} from '../../system/util/coalescing-clock.ts';
-import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {limitBursts, limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {type ReplayEvent, recordToEvents, getEventPaths, coalesceEvents} from './events.ts';
 import {FeedbackLoopFilter} from './loop-filter.ts';
 import {applyMove, RenamedDirectories} from './renamed-directories.ts';
@@ -76,7 +76,7 @@ export const inferMissedEvents = async (
 	return [...gone.map(([name, watched]) => createVanishEvent(joinPath(directory, name), watched)), ...events];
 };
 
-/** How often other nodes' journals are polled while there are watchers. */
+/** How often the journals of the nodes that send no hints are polled while there are watchers. */
 const WATCHED_INTERVAL_MS = 100;
 /** How often a node that is in use checks for its first watcher. */
 const UNWATCHED_INTERVAL_MS = 1000;
@@ -147,7 +147,7 @@ export interface InotifyReplayOptions {
 	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => ReplayOverlay | undefined;
 	/**
-	 * Reads the new records in other nodes' journals, which are passed to `addRemoteRecords`. Never rejects.
+	 * Reads the new records that arrive by no hint, which are passed to `addRemoteRecords`. Never rejects.
 	 * @returns false until the journals have been read to their end once; no records are passed on before that.
 	 */
 	readonly pollJournals: () => Promise<boolean>;
@@ -212,7 +212,7 @@ export class InotifyReplay {
 	start(missingSinceMs?: number, previousExited?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
 		// A storm of changes takes at most a quarter of the time.
-		const schedule = {atLeastEveryMs: () => this.#intervalMs, pauseMs: limitDutyCycle(1 / 4, 1000)};
+		const schedule = {atLeastEveryMs: () => this.#intervalMs, pauseMs: limitBursts(this.#clock, 1 / 4, 1000)};
 		this.#task = this.#options.tasks.run('replay inotify events', schedule, async () => {
 			this.#isAsleep = false;
 			await previousExited;
@@ -282,11 +282,14 @@ export class InotifyReplay {
 		const sinceMs = this.#clock.now();
 		for (const record of records) this.#received.push({record, sinceMs});
 		if (records.length === 0) return;
-		if (this.#isBackedOff) this.#task.wake();
+		if (this.#isBackedOff || this.isWatched) this.#task.wake();
 		else this.#wakeSoon();
 	}
 
 	async #queueReceived(): Promise<void> {
+		// The loop filter must see the steps of a save together, or it would find an empty file or a temporary name.
+		const [nowMs, firstMs] = [this.#clock.now(), this.#received[0]?.sinceMs ?? -Infinity];
+		if (this.#loopFilter.hasRecentReaction(nowMs) && nowMs < firstMs + WATCHED_INTERVAL_MS) return;
 		let files = this.isWatched ? this.#options.files() : undefined;
 		for (const {record, sinceMs} of this.#received.splice(0)) {
 			const relocated = files && (await this.#renamed.relocate(record, files).catch(() => undefined));

@@ -97,12 +97,17 @@ export class JournalRing {
 		return records;
 	}
 
-	/** Frees the space of all drained records. Consumer only. */
-	release(): void {
+	/**
+	 * Frees the space of the drained records. Consumer only.
+	 * @param kept The last drained records, which are not in the journal yet.
+	 */
+	release(kept: readonly Uint8Array[] = []): void {
+		const keptBytes = kept.reduce((sum, {length}) => sum + LENGTH_BYTES + length, 0);
 		this.#lock.run(() => {
 			// Restarting at the front keeps only the first pages of the ring resident.
-			if (this.#words[HEAD] === this.#drained) this.#drained = Atomics.store(this.#words, HEAD, 0);
-			Atomics.store(this.#words, TAIL, this.#drained);
+			if (this.#words[HEAD] === this.#drained && keptBytes === 0)
+				this.#drained = Atomics.store(this.#words, HEAD, 0);
+			Atomics.store(this.#words, TAIL, (this.#drained - keptBytes) | 0);
 		});
 	}
 

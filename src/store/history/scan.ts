@@ -46,7 +46,7 @@ const SERVER_READS_PER_PROOF = 32;
 /** Dependencies of `TreeScanner`. */
 export interface TreeScannerOptions {
 	readonly backing: Backing;
-	/** See `Store.proveMirror`. */
+	/** See `Store.readCoverage`. */
 	readonly proveMirror?: (() => Promise<ProvedMirror | undefined>) | undefined;
 	readonly timelines: Timelines;
 	readonly loader: ContentLoader;

@@ -3,7 +3,7 @@ import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
 import {JournalTailer} from './tailer.ts';
-import {type SegmentItem, type JournalRecord, encodeRecord, RECORD_WAIT_MS} from './format.ts';
+import {type SegmentItem, type JournalRecord, decodeEntry, encodeRecord, RECORD_WAIT_MS} from './format.ts';
 import {GapDetector} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
@@ -11,9 +11,10 @@ import {matchesQuery, type LogLine, type LogQuery} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay} from './ports.ts';
 import {whenReadable} from '../availability.ts';
 import {formatVector} from './vector.ts';
+import {times} from '../../system/times.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
-import {pollUntil, withTimeout} from '../../system/util/wait.ts';
+import {mergeCalls, pollUntil, withTimeout} from '../../system/util/wait.ts';
 import {asMutation, mayWrite} from '../node.ts';
 import {BusyWriters} from './busy-writers.ts';
 import {type LastLines, readLog} from './read-log.ts';
@@ -27,7 +28,7 @@ export const bindJournalFiles = (backing: Backing): JournalFiles =>
 
 /** How long a record waits for further ones, so that they share an append. */
 const WRITE_DELAY_MS = 100;
-/** How often the journals of other nodes are polled. GlusterFS has no event for a remote change. */
+/** How often the journals of other nodes are polled while they may have new records. GlusterFS has no event for that. */
 const FOLLOW_MS = 1000;
 /** On busy servers, all journal work is limited to a sixth of the time in favour of users. */
 const limitWrites = limitDutyCycle(1 / 12, 1000);
@@ -36,6 +37,12 @@ const limitPolls = limitDutyCycle(1 / 20, 5000);
 const FLUSH_TIMEOUT_MS = 3000;
 /** How long readers wait for the filesystem after startup; it is usually mounted by then. */
 const STARTUP_WAIT_MS = 10_000;
+
+/** A record of this node that is not in the journal yet, and its encoding. */
+export interface QueuedRecord {
+	readonly record: JournalRecord;
+	readonly payload: Buffer;
+}
 
 export interface JournalOptions {
 	readonly node: JournalNode;
@@ -49,6 +56,10 @@ export interface JournalOptions {
 	 * @param areNew False for the past records that are replayed after each start.
 	 */
 	readonly onRecords?: (node: NodeUuid, records: readonly JournalRecord[], areNew: boolean) => void;
+	/** Called with this node's records as soon as their requests have queued them. */
+	readonly onQueued?: (queued: readonly QueuedRecord[]) => void;
+	/** Whether another node's journal may have new records. Otherwise the journals are polled rarely. Default: true. */
+	readonly mayHaveNewRecords?: () => boolean;
 	/** Called on a gap in another node's journal, with its start in ms since the epoch by that node's clock. */
 	readonly onMissing?: (sinceMs: number) => void;
 }
@@ -77,6 +88,11 @@ export class Journal {
 	readonly #gaps = new GapDetector();
 	readonly #listeners = new Set<(line: LogLine) => void>();
 	#tasks: readonly Task[] = [];
+	/** The records that `collect` has taken from the ring, and the writer has not. */
+	readonly #collected: Buffer[] = [];
+	#writeSoon = (): void => undefined;
+	/** Polls the journals once another node has had the time to write its queued records. */
+	pollSoon = (): void => undefined;
 	#stopping = false;
 	/** The number of dropped records at the last `writePending`. */
 	#droppedBefore = 0;
@@ -93,8 +109,11 @@ export class Journal {
 			cleanly: counter.cleanly,
 			start: counter.start,
 			now: node.ports.now,
-			drain: () => overlay()?.records.drain() ?? [],
-			release: () => overlay()?.records.release(),
+			drain: () => {
+				this.collect();
+				return this.#collected.splice(0);
+			},
+			release: () => overlay()?.records.release(this.#collected),
 			files: () => (mayWrite(node, this.#stopping) ? this.#files() : undefined),
 			seen: () => this.#remoteVector(),
 			clockOffsetMs: options.clockOffsetMs,
@@ -138,7 +157,7 @@ export class Journal {
 	get figures(): JournalStats {
 		return {
 			counters: this.#vector,
-			waiting: this.#writer.waiting,
+			waiting: this.#writer.waiting + this.#collected.length,
 			dropped: this.#writer.dropped + (this.#options.overlay()?.records.dropped ?? 0),
 		};
 	}
@@ -148,10 +167,6 @@ export class Journal {
 		const {node, overlay, counter} = this.#options;
 		const records = overlay()?.records;
 		let hasBacklog = false;
-		const wakeAfterPush = async (): Promise<void> => {
-			await records?.untilPushed();
-			node.ports.after(WRITE_DELAY_MS, write.wake);
-		};
 		const write = node.tasks.run(
 			'write the journal',
 			{atLeastEveryMs: () => (hasBacklog ? WRITE_DELAY_MS : Infinity), pauseMs: limitWrites},
@@ -159,18 +174,50 @@ export class Journal {
 				if (records !== undefined) void counter.reserveAhead(records.counter);
 				await asMutation(node, async () => this.#writer.flush(false));
 				hasBacklog = this.#writer.waiting > 0;
-				if (!hasBacklog) void wakeAfterPush();
 			},
 		);
+		let polledMs = -Infinity;
 		const follow = node.tasks.run(
 			'read the journals',
 			{atLeastEveryMs: () => node.scaleProbeInterval(FOLLOW_MS), pauseMs: limitPolls},
-			async () => this.#follow(),
+			async () => {
+				const isDue = !this.isCaughtUp || node.ports.now() - polledMs >= times.fallbackMs;
+				if (!isDue && this.#options.mayHaveNewRecords?.() === false) return;
+				polledMs = node.ports.now();
+				await this.#follow();
+			},
 		);
 		this.#tasks = [write, follow];
-		// A flush before the start may have left records that no push will announce.
-		if (this.#writer.waiting > 0) write.wake();
-		else void wakeAfterPush();
+		this.#writeSoon = mergeCalls(node.ports, WRITE_DELAY_MS, write.wake);
+		this.pollSoon = mergeCalls(node.ports, 2 * WRITE_DELAY_MS, follow.wake);
+		// Records from before the start are announced by no push.
+		if (this.figures.waiting > 0) write.wake();
+		if (records !== undefined) void this.#collectUntilStopped(records);
+	}
+
+	async #collectUntilStopped(records: JournalOverlay['records']): Promise<void> {
+		while (!this.#stopping) {
+			await records.untilPushed();
+			this.collect();
+		}
+	}
+
+	/** Passes the records that requests have queued so far to `onQueued`. */
+	collect(): void {
+		const payloads = this.#options.overlay()?.records.drain() ?? [];
+		if (payloads.length === 0) return;
+		const queued = payloads.flatMap(payload => {
+			this.#collected.push(payload);
+			const entry = decodeEntry(payload);
+			return entry.kind === 'record' ? [{record: entry.record, payload}] : [];
+		});
+		this.#writeSoon();
+		this.#options.onQueued?.(queued);
+	}
+
+	/** See `JournalTailer.isCaughtUp`. */
+	get isCaughtUp(): boolean {
+		return this.#tailer.isCaughtUp;
 	}
 
 	/** Writes all pending records. Gives up after 3 s. */
@@ -223,7 +270,7 @@ export class Journal {
 		this.#stopping = true;
 		await this.flush();
 		const last = this.#options.overlay()?.records.counter;
-		if (last !== undefined && this.#writer.waiting === 0) this.#options.counter.close(last);
+		if (last !== undefined && this.figures.waiting === 0) this.#options.counter.close(last);
 	}
 
 	/**

@@ -19,7 +19,7 @@ export interface JournalOverlay {
 		nextCounter(): number;
 		push(record: Buffer): void;
 		drain(): readonly Buffer[];
-		release(): void;
+		release(kept: readonly Uint8Array[]): void;
 		untilPushed(): Promise<void>;
 	};
 }

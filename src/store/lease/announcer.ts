@@ -112,6 +112,11 @@ export class Announcer {
 		return [...this.#own].some(({row, isClosed}) => row !== undefined && !isClosed);
 	}
 
+	/** Counts this process's changes that the journal will not show. */
+	get unjournaled(): number {
+		return this.#unjournaled;
+	}
+
 	/** Whether an announcement is this process's own, and has not been withdrawn. */
 	owns(name: string): boolean {
 		return [...this.#own].some(each => each.name === name);

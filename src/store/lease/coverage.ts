@@ -13,14 +13,20 @@ export interface MirrorCoverage {
 	readonly unproved: readonly Scope[];
 }
 
-/** Prepares a coverage for the lookups of a `ProvedTree`. */
-export const compileCoverage = ({directory, outdated, unproved}: MirrorCoverage): ProvedMirror => {
+/** Returns `ProvedMirror.covers`; see `MirrorCoverage`. */
+export const compileCovers = (
+	outdated: readonly BytePath[],
+	unproved: readonly Scope[],
+): ProvedMirror['covers'] => {
 	const [subtrees, parents] = [new Set(outdated), new Set(outdated.map(getParentPath))];
-	return {
-		directory,
-		covers: path =>
-			!parents.has(path) &&
-			![path, ...listAncestors(path)].some(each => subtrees.has(each)) &&
-			!listScopesOfPath(path).some(scope => overlapsScope(unproved, scope)),
-	};
+	return path =>
+		!parents.has(path) &&
+		![path, ...listAncestors(path)].some(each => subtrees.has(each)) &&
+		!listScopesOfPath(path).some(scope => overlapsScope(unproved, scope));
 };
+
+/** Prepares a coverage for the lookups of a `ProvedTree`. */
+export const compileCoverage = ({directory, outdated, unproved}: MirrorCoverage): ProvedMirror => ({
+	directory,
+	covers: compileCovers(outdated, unproved),
+});

@@ -18,6 +18,8 @@ import {
 	computeLayout,
 	computeTreeVersion,
 	getEffectiveScope,
+	isBarrier,
+	parseAnnouncement,
 	type Scope,
 	WHOLE_TREE,
 	type WritersState,
@@ -42,6 +44,15 @@ export type LeaseRequest =
 	| {readonly kind: 'invalidate'}
 	/** A client reads in this scope, and the mirror may not serve it. */
 	| {readonly kind: 'prove'; readonly scope: Scope};
+
+/** An announcement or a barrier; see `Announcement`. */
+export interface AnnouncedWriter {
+	readonly node: string;
+	readonly createdMs: number;
+	/** From `getEffectiveScope`. */
+	readonly scope: Scope;
+	readonly isBarrier: boolean;
+}
 
 /** Dependencies of `Leases`. */
 export interface LeasesOptions
@@ -223,13 +234,36 @@ export class Leases {
 	 * @throws HekafsError as `Backing.call`.
 	 */
 	async readCoverage(): Promise<Omit<MirrorCoverage, 'directory'>> {
-		const directory = this.#getDirectory(this.#options.mount()?.generation);
-		const names = await directory.list();
-		const state = names.length === 0 ? undefined : await directory.readState();
-		const layout = state === undefined ? 0 : computeLayout(await directory.readMoveStamp(), state.scanStamp);
+		const {writers} = await this.listWriters();
 		const outdated = await this.listOutdatedPaths();
 		if (outdated === undefined) return {outdated: [], unproved: [WHOLE_TREE]};
-		return {outdated, unproved: names.map(name => getEffectiveScope(name, layout))};
+		return {outdated, unproved: writers.map(({scope}) => scope)};
+	}
+
+	/**
+	 * Reads the version of the tree, and then lists the announcements.
+	 * @param idleVersion A version in which there were none. A writer sets a new version before its first change.
+	 * @returns `version` is from `computeTreeVersion`.
+	 * @throws HekafsError as `Backing.call`.
+	 */
+	async listWriters(idleVersion?: bigint): Promise<{version: bigint; writers: readonly AnnouncedWriter[]}> {
+		const {gate, mount} = this.#options;
+		const [{syncEpoch}, directory] = [gate, this.#getDirectory(mount()?.generation)];
+		const before = await directory.readState();
+		const version = before === undefined ? 0n : computeTreeVersion(before, syncEpoch);
+		const names = version === idleVersion ? [] : await directory.list();
+		const state = names.length === 0 ? undefined : await directory.readState();
+		const layout = state === undefined ? 0 : computeLayout(await directory.readMoveStamp(), state.scanStamp);
+		const writers = names.map(name => {
+			const {node = name, createdMs = 0} = parseAnnouncement(name) ?? {};
+			return {node, createdMs, scope: getEffectiveScope(name, layout), isBarrier: isBarrier(name)};
+		});
+		return {version, writers};
+	}
+
+	/** See `Announcer.unjournaled`. */
+	get unjournaled(): number {
+		return this.#announcer.unjournaled;
 	}
 
 	/** See `Announcer.isAnnounced`. */

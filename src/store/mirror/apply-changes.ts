@@ -13,7 +13,10 @@ export type ChangeLocation = Pick<ChangedFile, 'path' | 'file' | 'directory'>;
  * or a working directory, so the inode numbers decide. An inode that the mirror lacks needs no update: it is read
  * when the change that gave it its name is applied.
  */
-export const listPaths = ({path, file, directory}: ChangeLocation, index: PathIndex): readonly BytePath[] => [
+export const listPaths = (
+	{path, file, directory}: ChangeLocation,
+	index: Pick<PathIndex, 'get'>,
+): readonly BytePath[] => [
 	...(path === null ? [] : [path, ...index.get(directory).map(each => joinPath(each, getBaseName(path)))]),
 	...index.get(file),
 ];

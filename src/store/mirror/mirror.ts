@@ -16,13 +16,14 @@ import {
 	splitNames,
 	toBytePath,
 } from '../../system/util/byte-path.ts';
-import {type Task} from '../../system/util/tasks.ts';
+import {type Task, type TaskEvent} from '../../system/util/tasks.ts';
 import {pollUntil, withTimeout} from '../../system/util/wait.ts';
 import {DirtyQueue, type RemoteChange} from './dirty-queue.ts';
 import {MirrorUpdater, type MirrorUpdaterOptions} from './updater.ts';
 import {PendingCommits} from './pending-commits.ts';
 import {type TreeQuota} from './quota.ts';
 import {type MirrorMetadata} from './record.ts';
+import {toChanges} from './record-changes.ts';
 import {ScanAbortedError} from './scan.ts';
 import {type SeenMark, SeenMarks} from './seen-marks.ts';
 
@@ -30,8 +31,6 @@ import {type SeenMark, SeenMarks} from './seen-marks.ts';
 const RECENT_MS = 60_000;
 /** The minimum interval of the routine scans. */
 const SCAN_EVERY_MS = 300_000;
-/** How often the scan stamp is read, so that the mirror converges although no client reads. */
-const CHECK_EVERY_MS = 10_000;
 
 /** The records of a larger transaction could overflow the queue, which requires a full scan. */
 const LARGE_TRANSACTION = 1000;
@@ -85,25 +84,6 @@ export type MirrorOptions = Pick<
 	readonly readJournals: (isExact: boolean) => Promise<void>;
 };
 
-const parseIno = (ino: string | null | undefined): bigint => BigInt(`0x${ino ?? 0}`);
-
-/** A request that failed counts too, because it may have had an effect. */
-const toChanges = ({operation, path, to, errno, inodes}: JournalRecord): readonly RemoteChange[] => {
-	const [file, directory, toDirectory] = inodes ?? [];
-	const isRenamed = operation === 'rename' || operation === 'exchange';
-	const changes: RemoteChange[] = file == null ? [] : [{path, file: parseIno(file)}];
-	for (const [name, parent] of [
-		[path, directory],
-		[to, toDirectory],
-	] as const) {
-		// A successful change of a name whose path is unknown requires a full scan.
-		const isChanged =
-			parent == null ? name !== null && (file == null || name === to) : name !== null || errno === 0;
-		if (isChanged) changes.push({path: name, directory: parseIno(parent), isRenamed});
-	}
-	return changes;
-};
-
 /** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
 export class Mirror {
 	readonly #updater: MirrorUpdater;
@@ -154,7 +134,7 @@ export class Mirror {
 		this.#options = options;
 		this.#checks = tasks.run(
 			'check the mirror',
-			{atLeastEveryMs: () => (this.#mayCheck ? node().scaleInterval(CHECK_EVERY_MS) : Infinity)},
+			{atLeastEveryMs: () => (this.#mayCheck ? node().scaleInterval(times.mirrorCheckMs) : Infinity)},
 			async () => (this.#mayCheck ? this.#check() : undefined),
 		);
 	}
@@ -301,6 +281,19 @@ export class Mirror {
 		return () => !this.isDiskFailing && isCurrent();
 	}
 
+	/** See `MirrorUpdater.advanced`. */
+	get advanced(): TaskEvent {
+		return this.#updater.advanced;
+	}
+
+	/**
+	 * Compares paths again that a reader has found in another version on the servers.
+	 * @param isDeep Whether to compare everything below them too.
+	 */
+	recheck(paths: readonly BytePath[], isDeep: boolean): void {
+		this.#updater.queueRemoteChanges(paths.map(path => ({path: pathToBytes(path), isRenamed: isDeep})));
+	}
+
 	/** See `MirrorUpdater.scanNowIfNeeded`. */
 	scanNowIfNeeded(): void {
 		this.#updater.scanNowIfNeeded();
@@ -331,7 +324,7 @@ export class Mirror {
 		this.#updater.observeConnections(current?.generation ?? 0, servers ?? 0);
 		if (!this.#isAgreed || current?.set === undefined) return;
 		// Checks pause without a verified mount, and the interval gets shorter when an idle node is used.
-		if (node.ports.now() >= this.#checkEndedMs + node.scaleInterval(CHECK_EVERY_MS)) this.#checks.wake();
+		if (node.ports.now() >= this.#checkEndedMs + node.scaleInterval(times.mirrorCheckMs)) this.#checks.wake();
 		const {generation, set} = current;
 		if (generation === this.#followed) return;
 		const follow = (): void => {

@@ -11,7 +11,7 @@ import {HiddenDirectoryCheck} from '../../gluster/hidden-directories.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {STATX_SIZE} from '../../system/posix/statx.ts';
 import type {BytePath} from '../../system/util/byte-path.ts';
-import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type Clock, withTimeout} from '../../system/util/wait.ts';
 import {type Batches} from './batches.ts';
 import {type ChangedFile, DirtyQueue, type RemoteChange} from './dirty-queue.ts';
@@ -87,6 +87,8 @@ const toRescan = (path: BytePath): ChangedFile => ({
 
 /** Runs the task that updates the mirror. */
 export class MirrorUpdater {
+	/** Fires when queued changes have been processed. */
+	readonly advanced = new TaskEvent();
 	readonly #options: MirrorUpdaterOptions;
 	readonly #clock: Clock;
 	readonly #store: MirrorStore;
@@ -404,6 +406,7 @@ export class MirrorUpdater {
 			this.#retries.clear();
 		}
 		this.#progress.advance(upTo, this.#retries);
+		this.advanced.emit();
 	}
 
 	/** @throws ScanAbortedError unless the mirror may be updated from this mount. */

@@ -119,6 +119,8 @@ export class Transactions {
 	#nextSearchMs = 0;
 	#lastProblem = '';
 	#searchTask: Task | undefined;
+	/** Counts this process's commits that may have left their barrier to the recovery. */
+	abandoned = 0;
 
 	constructor(options: TransactionsOptions) {
 		this.#options = options;
@@ -158,7 +160,10 @@ export class Transactions {
 		const transaction = new TransactionDirectory(this.#volume, randomBytes(6).toString('hex'));
 		using _heartbeat = this.#claim(transaction.id);
 		const discard = async (): Promise<void> =>
-			this.#recover(transaction).catch((error: unknown) => this.#logProblem(error));
+			this.#recover(transaction).catch((error: unknown) => {
+				this.abandoned++;
+				this.#logProblem(error);
+			});
 		const {manifest, contents, conflicts} = await this.#prepare(transaction, request, client).catch(
 			async (cause: unknown) => {
 				if (getErrorCode(cause) === 'HEKAFS_TREE_FULL') throw cause;
@@ -180,6 +185,7 @@ export class Transactions {
 			if (decision === null || decision === 'abort') throw discardedError();
 			return {note: manifest.note, conflicts};
 		} catch (cause) {
+			this.abandoned++;
 			if (
 				decision === 'abort' ||
 				(cause instanceof HekafsError && cause.code === 'HEKAFS_STATE_INVALID' && cause.cause === undefined)

@@ -293,12 +293,12 @@ export class ProvedTree implements TreeAccess {
 	readonly source: TreeAccess;
 	readonly covers: ProvedMirror['covers'];
 	/** The paths that `source` has listed in another version. A stamp that is newer than its content would hide a conflict. */
-	readonly #superseded = new Set<BytePath>();
+	readonly superseded = new Set<BytePath>();
 	#mirror: MirrorTree | undefined;
 
 	constructor(source: TreeAccess, mirror: ProvedMirror | undefined) {
 		this.source = source;
-		this.covers = path => mirror?.covers(path) === true && !this.#superseded.has(path);
+		this.covers = path => mirror?.covers(path) === true && !this.superseded.has(path);
 		this.#mirror = mirror && new MirrorTree(mirror.directory);
 	}
 
@@ -306,7 +306,11 @@ export class ProvedTree implements TreeAccess {
 		const mirrored = await this.#tryMirror(async mirror => mirror.list(path, select));
 		const listing =
 			mirrored !== undefined && this.covers(path) ? mirrored : await this.source.list(path, select);
+		if (mirrored != null && (listing === null || !isSameVersion(mirrored.statx, listing.statx)))
+			this.superseded.add(path);
 		if (listing === null) return null;
+		for (const name of mirrored?.entries.keys() ?? [])
+			if (!listing.entries.has(name)) this.superseded.add(joinPath(path, name));
 		const entries = new Map<BytePath, ListedFile | Errno>();
 		for (const [name, listed] of listing.entries) {
 			const isCurrent = listing !== mirrored || (!isErrno(listed) && this.covers(joinPath(path, name)));
@@ -314,7 +318,7 @@ export class ProvedTree implements TreeAccess {
 			const known = mirrored?.entries.get(name);
 			const isKnown =
 				typeof entry === 'object' && typeof known === 'object' && isSameVersion(known.statx, entry.statx);
-			if (!isKnown) this.#superseded.add(joinPath(path, name));
+			if (!isKnown) this.superseded.add(joinPath(path, name));
 			if (entry !== undefined) entries.set(name, isKnown ? known : entry);
 		}
 		return {...listing, entries};

@@ -4,6 +4,7 @@
  */
 import {describeErrorInline} from '../errors.ts';
 import {type CoalescingClock} from './coalescing-clock.ts';
+import {type Clock, withTimeout} from './wait.ts';
 
 /** Something that has happened, without details: the jobs that it wakes read the current state themselves. */
 export class TaskEvent {
@@ -209,3 +210,32 @@ export const limitDutyCycle =
 	(share: number, maxMs: number) =>
 	(durationMs: number): number =>
 		Math.min(maxMs, durationMs * (1 / share - 1));
+
+const BURST_MS = 100;
+
+/** Like `limitDutyCycle`, but work after an idle period needs no pause until it has taken BURST_MS. The result has state. */
+export const limitBursts = (clock: Clock, share: number, maxMs: number): ((durationMs: number) => number) => {
+	// The time at which the work so far would have ended at its share.
+	let paidUntilMs = -Infinity;
+	return durationMs => {
+		const nowMs = clock.now();
+		const allowanceMs = BURST_MS / share;
+		paidUntilMs = Math.min(
+			Math.max(paidUntilMs, nowMs - durationMs) + durationMs / share,
+			nowMs + allowanceMs + maxMs,
+		);
+		return Math.max(0, paidUntilMs - allowanceMs - nowMs);
+	};
+};
+
+/** Resolves when `isDone` returns true after an event, or after a timeout. */
+export const waitForEvent = async (
+	event: TaskEvent,
+	isDone: () => boolean,
+	timeoutMs: number,
+	clock: Clock,
+): Promise<void> => {
+	const {promise, resolve} = Promise.withResolvers<undefined>();
+	const unsubscribe = event.subscribe(() => (isDone() ? resolve(undefined) : undefined));
+	await withTimeout(promise, Math.ceil(timeoutMs), () => undefined, clock).finally(unsubscribe);
+};

@@ -17,6 +17,9 @@ import {errnoName} from '../../../src/system/posix/errno.ts';
 import {assumeBytePath} from '../../../src/system/util/byte-path.ts';
 import {pollUntil, realClock} from '../../../src/system/util/wait.ts';
 import {NODE_A, REPORT} from '../../support/http-node.ts';
+import {createLocalSource} from '../../support/local-source.ts';
+import {DirectoryReader} from '../../../src/store/tree/reader.ts';
+import {systemClock} from '../../../src/system/util/coalescing-clock.ts';
 
 const VALIDATOR = `#!/bin/sh
 # hekafs-paths: *.conf
@@ -43,20 +46,19 @@ const loadPlugins = async (t: ExecutionContext, peerValidators?: PluginsOptions[
 		state: directory,
 		run: directory,
 		mountpoint: '/etc/hekafs',
-		// The cast is safe: no background job runs, and a `DirectoryReader` also takes a path.
+		// The cast is safe: no background job runs.
 		node: {
-			current: {
-				backingFor() {
-					accesses.push(gate.state);
-					return tree;
-				},
-			},
 			problems,
-			ports: {...realClock, gate: {view: () => gate}},
 			tasks: {clock: realClock, run: () => ({wake: () => undefined, stop: () => undefined})},
 		} as never,
-		barriers: {isBarred: async () => Promise.resolve(false)},
-		proveMirror: async () => Promise.resolve(undefined),
+		source: createLocalSource({
+			tasks: {clock: systemClock},
+			gate,
+			openTree() {
+				accesses.push(gate.state);
+				return new DirectoryReader(tree);
+			},
+		}),
 		peers: {self: NODE_A, list: () => [], ask: async () => Promise.resolve(null)},
 		...(peerValidators && {peerValidators}),
 		nameNode: String,

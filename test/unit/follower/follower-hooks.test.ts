@@ -21,7 +21,7 @@ const startHooks = (t: ExecutionContext, firstLine: string) => {
 	);
 	const state = {view: {revision: 0}, logged: [] as string[], status: [] as readonly object[]};
 	const tasks = new TaskRunner(systemClock, text => state.logged.push(text));
-	const viewChanged = new TaskEvent();
+	const mountChanged = new TaskEvent();
 	const hooks = new FollowerHooks({
 		plugins: directory,
 		// Cast: the hooks use only the paths.
@@ -35,8 +35,8 @@ const startHooks = (t: ExecutionContext, firstLine: string) => {
 		relay: async () => Promise.resolve({states: [], waiting: 0}),
 		changed: () => undefined,
 		setStatus: status => (state.status = status),
-		viewChanged,
-		getView: () => state.view,
+		mountChanged,
+		getMount: () => state.view,
 		getEpoch: () => state.view.revision,
 	});
 	t.teardown(async () => {
@@ -48,7 +48,7 @@ const startHooks = (t: ExecutionContext, firstLine: string) => {
 		fs.utimesSync(join(directory, 'new'), 0, state.view.revision);
 		fs.renameSync(join(directory, 'new'), join(directory, 'web/conf'));
 		state.view = {revision: state.view.revision + 1};
-		viewChanged.emit();
+		mountChanged.emit();
 	};
 	const ask = async (id: string) => {
 		const answer = () => hooks.answer({id, path: assumeBytePath('web')});

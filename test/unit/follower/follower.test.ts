@@ -20,6 +20,7 @@ import {pollUntil} from '../../../src/system/util/wait.ts';
 import {diffTrees, makeScratch, readTree, writeEntry} from '../../support/follower-trees.ts';
 import {startGateway} from '../../support/grant-gateway.ts';
 import {NODE_A} from '../../support/http-node.ts';
+import {createLocalSource} from '../../support/local-source.ts';
 
 const WEB = {web: 'directory 755', 'web/key': 'file 600 1'};
 const FILES = {...WEB, db: 'directory 755', 'db/key': 'file 600 2'};
@@ -37,21 +38,15 @@ const startMember = async (t: ExecutionContext) => {
 	const tasks = new TaskRunner(systemClock, () => undefined);
 	const followers = new FollowerService({
 		self: NODE_A,
-		source: {
-			mountpoint: '/etc/hekafs',
-			settle: async () => Promise.resolve({tree: new DirectoryReader(root), unreported: []}),
-			isBarred: async () => Promise.resolve(false),
-		},
+		source: createLocalSource({tasks, openTree: () => new DirectoryReader(root)}),
+		mountpoint: '/etc/hekafs',
 		tasks,
 		client: {sendOnce: () => t.fail()},
 		hooks: {all: [], getTurn: () => null},
-		hasQuorum: () => true,
 		listExpiredGrants: () => [],
 		listGrants: () => member.registry.grants,
 		listPeers: () => [],
 		listSilencesMs: () => [],
-		readJournals: async () => Promise.resolve(),
-		pollJournals: async () => Promise.resolve(),
 	});
 	/** The names of the grants that the member treats as expired. */
 	const expired = new Set<string>();

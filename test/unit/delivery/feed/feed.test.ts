@@ -17,6 +17,7 @@ import {type NodeUuid} from '../../../../src/membership/ids.ts';
 import {decodeItems} from '../../../../src/store/batch/format.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 import {DirectoryReader, type TreeEntry} from '../../../../src/store/tree/reader.ts';
+import {type WatchedTree} from '../../../../src/store/watch/watched-tree.ts';
 import {systemClock} from '../../../../src/system/util/coalescing-clock.ts';
 import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {
@@ -28,7 +29,8 @@ import {
 	type TreeText,
 	writeEntry,
 } from '../../../support/follower-trees.ts';
-import {REPORT} from '../../../support/http-node.ts';
+import {NODE_A, REPORT} from '../../../support/http-node.ts';
+import {createLocalSource} from '../../../support/local-source.ts';
 
 const makeContext = (read: readonly string[], signal: AbortSignal, machine: string) => {
 	const grant = {id: read.join(), name: 'g', read: toPaths(...read), deploy: [], review: [], owners: []};
@@ -38,6 +40,7 @@ const makeContext = (read: readonly string[], signal: AbortSignal, machine: stri
 /** A member whose tree is a local directory. Its journal delivers records when a feed asks, as the real one does. */
 class Member {
 	readonly root: string;
+	readonly source: WatchedTree;
 	readonly hub: FollowerHub;
 	readonly tasks = new TaskRunner(systemClock, () => undefined);
 	readonly journal: JournalRecord[] = [];
@@ -59,41 +62,40 @@ class Member {
 			this.beforeRead();
 			return read();
 		};
-		const source = {
-			mountpoint: '/etc/hekafs',
-			settle: async () => {
-				while (this.isBarred) await access(nextTurn);
-				this.deliver();
-				const tree: Pick<DirectoryReader, 'list' | 'read'> = {
-					list: async (...args) => access(async () => reader.list(...args)),
-					read: async (...args) =>
-						access(async () => this.wrapRead(args[0], async () => reader.read(...args))),
-				};
-				return {tree, unreported: []};
+		this.source = createLocalSource({
+			tasks: this.tasks,
+			openTree: () => ({
+				list: async (...args) => access(async () => reader.list(...args)),
+				read: async (...args) => access(async () => this.wrapRead(args[0], async () => reader.read(...args))),
+			}),
+			readJournals: () => this.deliver(),
+			barriers: {
+				wait: async () => {
+					while (this.isBarred) await access(nextTurn);
+				},
+				isBarred: async () => {
+					this.deliver();
+					return Promise.resolve(this.isBarred);
+				},
 			},
-			isBarred: async () => {
-				this.deliver();
-				return Promise.resolve(this.isBarred);
-			},
-		};
+		});
 		this.hub = new FollowerHub({
 			self: 'member' as NodeUuid,
-			source,
+			source: this.source,
+			mountpoint: '/etc/hekafs',
 			tasks: this.tasks,
-			hasQuorum: () => true,
-			listGrants: () => [],
+			listGrants: () => [{id: 'web', name: 'g', read: []}],
 			recordRead: async ({grant}) => Promise.resolve(void this.privateReads.push(...grant.read)),
-			readJournals: async () => Promise.resolve().then(() => this.deliver()),
 		});
 	}
 
 	deliver(): void {
-		this.hub.addRecords(this.journal.splice(0));
+		this.source.addRecords(NODE_A, this.journal.splice(0));
 	}
 
 	record(path: string, more: object = {}): void {
 		this.journal.push({
-			operation: 'create',
+			operation: 'write',
 			path: Buffer.from(path, 'latin1'),
 			to: null,
 			errno: 0,

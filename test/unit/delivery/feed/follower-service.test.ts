@@ -26,6 +26,7 @@ const deploy = async (
 			? Promise.reject(new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no response'))
 			: {followers: clock.now() - startMs >= returnsAtMs ? [FAILED] : before};
 	const followers = new FollowerService({
+		source: {onCommit: () => undefined},
 		tasks,
 		listExpiredGrants: () => (clock.now() - startMs < expiresAtMs ? [] : [{id: 'g'}]),
 		listGrants: () => (clock.now() - startMs < expiresAtMs ? [{id: 'g', read: toPaths('web')}] : []),
@@ -74,6 +75,7 @@ test('a deployment does not fail on a follower whose grant expires during its ho
 test('a purge names the holders of an expired grant', async t => {
 	const tasks = new TaskRunner(new FakeClock(), () => undefined);
 	const followers = new FollowerService({
+		source: {onCommit: () => undefined},
 		tasks,
 		listGrants: () => [],
 		listExpiredGrants: () => ['web', 'db'].map(name => ({name, read: toPaths(name)})),

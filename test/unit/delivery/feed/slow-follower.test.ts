@@ -13,6 +13,7 @@ import {TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {sleep} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {makeScratch, toPaths} from '../../../support/follower-trees.ts';
+import {createLocalSource} from '../../../support/local-source.ts';
 
 const SELF = 'member' as NodeUuid;
 const TIMEOUT_MS = 30_000;
@@ -56,26 +57,25 @@ const deploy = async (
 		read: async (...args) => track(readWhole(reader.read(...args))),
 	};
 	let delayMs = 0;
+	const source = createLocalSource({
+		tasks,
+		openTree: () => tree,
+		async readJournals() {
+			if (delayMs > 0) await sleep(clock, delayMs, ending.signal);
+			delayMs = 0;
+		},
+	});
 	const hub = new FollowerHub({
 		self: SELF,
-		source: {
-			mountpoint: '/etc/hekafs',
-			async settle() {
-				if (delayMs > 0) await sleep(clock, delayMs, ending.signal);
-				delayMs = 0;
-				return {tree, unreported: []};
-			},
-			isBarred: async () => Promise.resolve(false),
-		},
+		source,
+		mountpoint: '/etc/hekafs',
 		tasks,
-		hasQuorum: () => true,
 		listGrants: () => [grant],
-		readJournals: async () => Promise.resolve(),
 	});
 	let version = 0;
 	const change = (): void => {
 		writeFileSync(join(root, 'web/large'), Buffer.alloc(FILE_BYTES, ++version));
-		hub.mark(assumeBytePath('web/large'), false);
+		source.mark(assumeBytePath('web/large'), false);
 	};
 	mkdirSync(join(root, 'web'));
 	async function* readSlowly(): AsyncGenerator<Buffer> {
