@@ -73,6 +73,9 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/store/batch/': 'cluster/request-budgets',
 	'src/store/mirror/': `${READS} cluster/no-quorum cluster/own-writes cluster/quota overlay/mirror fuse/hung-updater membership/new-node`,
 	'src/store/transaction/': 'daemon/apply cluster/apply cluster/quota crash/commit',
+	'src/store/watch/':
+		'grants/ daemon/hooks cluster/hooks cluster/apply cluster/watchers cluster/request-budgets checker/',
+	'src/store/hints/': 'grants/ cluster/watchers cluster/request-budgets checker/',
 	'src/system/': `${CALLS} gluster/ daemon/lifecycle daemon/validator cluster/hung-mount`,
 	'bench/': 'commands/bench',
 	'docs/': '',
