@@ -27,7 +27,12 @@ export const createLocalSource = ({openTree, tasks, gate, readJournals, barriers
 		} as never,
 		members: {listOthers: () => [], isDown: () => false, getDigest: () => ''},
 		hints: {compare: async () => Promise.resolve(new Map())},
-		journal: {flush: async () => Promise.resolve(), readToEnd: async () => void (await readJournals?.())},
+		journal: {
+			flush: async () => Promise.resolve(),
+			readToEnd: async () => {
+				await readJournals?.();
+			},
+		},
 		leases: () => undefined,
 		quiescer: {ask: async () => Promise.resolve(undefined)},
 		barriers: barriers ?? {isBarred: async () => Promise.resolve(false), wait: async () => Promise.resolve()},

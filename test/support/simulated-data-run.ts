@@ -103,8 +103,9 @@ export class DataPlaneRun implements StoreWorld {
 		await using volume = this.volume;
 		using _randomBytes = this.#seedRandomBytes();
 		await using _hooks = {
-			[Symbol.asyncDispose]: async () =>
-				void (await Promise.all(this.#booted.map(async ({consumers}) => consumers.stop()))),
+			[Symbol.asyncDispose]: async () => {
+				await Promise.all(this.#booted.map(async ({consumers}) => consumers.stop()));
+			},
 		};
 		const hasFailed = (): boolean => this.#errors.length > 0;
 		for (const uuid of NODES) this.#boot(uuid, {versions: new Map(), pending: new Set()});

@@ -50,7 +50,9 @@ const connect = async () => {
 				collect: () => undefined,
 				figures: {counters, waiting: 0, dropped: 0},
 				isCaughtUp: true,
-				pollSoon: () => void state.polls++,
+				pollSoon: () => {
+					state.polls++;
+				},
 			},
 			getSetId: () => (self === READER ? state.readerSet : 'set'),
 			isWatched: () => state.isWatched,
@@ -68,13 +70,13 @@ const connect = async () => {
 		state,
 		reader,
 		delivered,
-		write(count = 1, path = 'f'): void {
+		write: (count = 1, path = 'f'): void => {
 			const records = Array.from({length: count}, () => makeJournalRecord(++last, {path: Buffer.from(path)}));
 			unread.push(...records);
 			writer.send(records.map(record => ({record, payload: encodeRecord(record)})));
 		},
-		drop: () => void last++,
-		readJournal(): void {
+		drop: () => last++,
+		readJournal: (): void => {
 			counters.set(WRITER, last);
 			delivered.push(...reader.selectUnhinted(WRITER, unread.splice(0)).map(({counter}) => counter - START));
 		},
@@ -84,7 +86,7 @@ const connect = async () => {
 
 test('hints and the journal deliver each record once and in order, whatever is lost', async t => {
 	const step = fc.constantFrom('write', 'burst', 'journal', 'compare', 'cut', 'unwatch', 'wait');
-	const property = fc.asyncProperty(fc.array(step, {maxLength: 40, size: 'max'}), async steps => {
+	const property = fc.property(fc.array(step, {maxLength: 40, size: 'max'}), async steps => {
 		const {clock, state, delivered, write, readJournal, isReceived} = await connect();
 		let count = 0;
 		for (const each of steps) {
