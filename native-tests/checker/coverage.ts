@@ -7,6 +7,8 @@ export interface RunCoverage {
 	readonly acknowledgedWrites: number;
 	/** Commits of several files that were acknowledged and read. */
 	readonly commits: number;
+	/** The fewest commits that a follower has shown. */
+	readonly followedCommits: number;
 	/** Read requests by source, of all nodes. */
 	readonly readCounts: ReadCounts;
 	/** How often each selected fault has taken effect. */
@@ -19,6 +21,8 @@ export interface RunCoverage {
 
 const WRITES_PER_MINUTE = 150;
 const MINIMUM_COMMITS = 3;
+/** Fewer than `MINIMUM_COMMITS`, because a follower skips states. */
+const MINIMUM_FOLLOWED_COMMITS = 2;
 const READS_PER_SOURCE_AND_MINUTE = 600;
 export const MIRROR_PERCENT = 34;
 
@@ -39,7 +43,7 @@ export const computeMirrorPercent = ({mirror, lease, uncached}: ReadCounts): num
  * @param durationMs The requested duration. The minimums grow with it, and are at least those of one minute.
  */
 export const listShortfalls = (
-	{acknowledgedWrites, commits, readCounts, faults, changes, schedules}: RunCoverage,
+	{acknowledgedWrites, commits, followedCommits, readCounts, faults, changes, schedules}: RunCoverage,
 	durationMs: number,
 ): string[] => {
 	const minutes = Math.max(1, Math.floor(durationMs / 60_000));
@@ -48,6 +52,7 @@ export const listShortfalls = (
 	return [
 		...check('acknowledged writes', acknowledgedWrites, WRITES_PER_MINUTE * minutes),
 		...check('commits of several files', commits, Math.max(MINIMUM_COMMITS, minutes)),
+		...check('commits on each follower', followedCommits, MINIMUM_FOLLOWED_COMMITS),
 		...Object.entries(readCounts).flatMap(([source, count]) =>
 			check(`reads from the source "${source}"`, count, READS_PER_SOURCE_AND_MINUTE * minutes),
 		),

@@ -3,6 +3,7 @@ import {cp, mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {type Cluster} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
+import {type CheckedFollower} from './follower.ts';
 import {FILES} from './workload.ts';
 
 const OPTIONS = {timeoutMs: 60_000} as const;
@@ -22,7 +23,12 @@ const saveHostEvidence = async (cluster: Cluster, host: Host, directory: string)
 	for (const [name, text] of Object.entries(texts)) await writeFile(join(directory, name), text);
 };
 
-/** Writes logs, journals, ledgers and brick xattrs to one subdirectory per host. */
-export const saveEvidence = async (cluster: Cluster, directory: string): Promise<void> => {
+/** Writes logs, journals, ledgers and brick xattrs to one subdirectory per host, and each follower's log. */
+export const saveEvidence = async (
+	cluster: Cluster,
+	followers: readonly CheckedFollower[],
+	directory: string,
+): Promise<void> => {
 	for (const host of cluster.lab.hosts) await saveHostEvidence(cluster, host, join(directory, host.name));
+	for (const {name, output} of followers) await writeFile(join(directory, `${name}.log`), output);
 };

@@ -1,5 +1,5 @@
 /**
- * One run of the consistency checker: runs clients on four nodes, injects random faults, and checks the ledgers for
+ * One run of the consistency checker: runs clients on four nodes and two followers, injects random faults, and checks the ledgers for
  * violations.
  */
 import {setTimeout as delay} from 'node:timers/promises';
@@ -8,6 +8,7 @@ import pLimit from 'p-limit';
 import {createRandom} from '../crash/cases.ts';
 import {checkReadsAfterWrites} from '../support/clients/read-after-write.ts';
 import {Cluster, ROOT, fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
+import {createGrant} from '../support/cluster/grants.ts';
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {mountExt4Disk} from '../support/faults/loop-disk.ts';
@@ -25,9 +26,11 @@ import {
 } from './coverage.ts';
 import {saveEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
+import {findPartialCommits, listFollowerReads} from './follower-states.ts';
+import {CheckedFollower, GRANT, listFollowedDirectories} from './follower.ts';
 import {DIRECTORIES, type Ledgers, parseLedger, type Tree} from './ledger.ts';
 import {type Restart} from './register-reads.ts';
-import {listRegisterDirectories} from './registers.ts';
+import {listRegisterDirectories, RELEASE_KEYS} from './registers.ts';
 import {findViolations} from './violations.ts';
 import {CYCLE_MS, FILES, readClockUs, SLOWDOWN} from './workload.ts';
 
@@ -76,6 +79,8 @@ export interface CheckResult extends RunCoverage {
 	readonly ineffectiveFaults: number;
 	/** How many joins completed a copy of a brick. The others relied on self-heal. */
 	readonly seededBricks: number;
+	/** How often a running follower has continued with another member. */
+	readonly failovers: number;
 	/** Time from the end of the last fault until all nodes were healthy. */
 	readonly recoveryMs: number;
 	/** Includes each minimum that the run has not reached. */
@@ -91,6 +96,7 @@ const fetchEpoch = async (host: Host): Promise<number> => (await fetchStatus(hos
 class CheckerRun {
 	readonly #cluster: Cluster;
 	readonly #options: CheckOptions;
+	readonly #followers: readonly CheckedFollower[];
 	readonly #endMs: number;
 	readonly #clients = new Map<string, readonly HostProcess[]>();
 	readonly #faults: Map<string, number>;
@@ -110,7 +116,13 @@ class CheckerRun {
 	readonly #pauseLock = pLimit(1);
 	#undrawn: string[] = [];
 
-	constructor(cluster: Cluster, options: CheckOptions, firstEpoch: number) {
+	constructor(
+		cluster: Cluster,
+		options: CheckOptions,
+		firstEpoch: number,
+		followers: readonly CheckedFollower[],
+	) {
+		this.#followers = followers;
 		this.#firstEpoch = firstEpoch;
 		this.#faults = new Map((options.faults ?? Object.keys(FAULTS)).map(name => [name, 0]));
 		this.#cluster = cluster;
@@ -147,6 +159,11 @@ class CheckerRun {
 		return {
 			acknowledgedWrites: ledgers.flatMap(parseLedger).filter(({result}) => result === 'done').length,
 			commits: countObservedCommits(commitLedgers.flatMap(parseLedger)),
+			followedCommits: Math.min(
+				...this.#followers.map(
+					({states}) => new Set(states.flatMap(({values}) => values.get(RELEASE_KEYS[0]!) ?? [])).size,
+				),
+			),
 			readCounts: await this.#countReads(),
 			faults: this.#faults,
 			schedules: this.#schedules,
@@ -228,8 +245,11 @@ class CheckerRun {
 		return this.#undrawn.splice(Math.floor(random() * this.#undrawn.length), 1)[0];
 	}
 
-	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
-	async injectFaults(hosts: readonly Host[], seed: number): Promise<void> {
+	/**
+	 * Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum.
+	 * @param follower Moves to the host of each fault, which may still be behind after its previous fault.
+	 */
+	async injectFaults(hosts: readonly Host[], follower: CheckedFollower, seed: number): Promise<void> {
 		const random = createRandom(seed);
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
 		for (;;) {
@@ -239,6 +259,7 @@ class CheckerRun {
 			this.#injecting.add(name);
 			const host = hosts[Math.floor(random() * hosts.length)]!;
 			const holdMs = between(HOLD_MS);
+			await follower.restartAt(host);
 			this.#options.onEvent(`${host.name}: ${name}, ${(holdMs / 1000).toFixed(1)} s, at ${readClockUs()} µs`);
 			await this.#sampleReads(host).catch(() => undefined);
 			const hasEffect = await FAULTS[name]!({
@@ -343,7 +364,11 @@ const waitUntilHealthy = async (cluster: Cluster, host: Host): Promise<void> => 
 	});
 };
 
-const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<CheckResult> => {
+const checkCluster = async (
+	cluster: Cluster,
+	followers: readonly CheckedFollower[],
+	options: CheckOptions,
+): Promise<CheckResult> => {
 	const {hosts} = cluster.lab;
 	const nodes = hosts.map(({name}) => name);
 	const directories = [...DIRECTORIES, ...listRegisterDirectories(nodes)];
@@ -355,13 +380,15 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 		await waitFor(async () => (await host.exec(['stat', ...mirrorPaths])).exitCode === 0, {
 			what: `the mirror of ${host.name} has the directories`,
 		});
-	const run = new CheckerRun(cluster, options, await fetchEpoch(hosts[0]!));
+	await createGrant(hosts[0]!, hosts[3]!, GRANT, ...listFollowedDirectories(nodes));
+	await Promise.all(followers.map(async follower => follower.restartAt(hosts[3]!)));
+	const run = new CheckerRun(cluster, options, await fetchEpoch(hosts[0]!), followers);
 	for (const host of hosts) await run.startClients(host);
 	const {seed} = options;
 	await Promise.all([
 		run.insertQuietPeriods(),
-		run.injectFaults(hosts.slice(0, 2), seed),
-		run.injectFaults(hosts.slice(2, 3), seed + 1),
+		run.injectFaults(hosts.slice(0, 2), followers[0]!, seed),
+		run.injectFaults(hosts.slice(2, 3), followers[1]!, seed + 1),
 		run.changeSet(hosts[3]!, seed + 2),
 	]);
 	options.onEvent('fault injection has ended');
@@ -374,7 +401,14 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 	const coverage = await run.reachMinimums();
 	const ledgers = await run.ledgers();
 	const trees = await Promise.all(hosts.map(async host => readTreeFrom(host, nodes)));
-	const violations = [...run.violations, ...findViolations(ledgers, trees[0]!, run.restarts)];
+	const differences = await Promise.all(followers.map(async follower => follower.compareWithCluster()));
+	const followerLedgers = followers.map(({name, states}) => [name, listFollowerReads(states)] as const);
+	const violations = [
+		...run.violations,
+		...findViolations(new Map([...ledgers, ...followerLedgers]), trees[0]!, run.restarts),
+		...followers.flatMap(({name, states}) => findPartialCommits(name, states)),
+		...differences.flat(),
+	];
 	for (const [i, tree] of trees.entries())
 		if (!isDeepStrictEqual(tree, trees[0]))
 			violations.push(`${hosts[i]!.name} sees a different tree than h1`);
@@ -388,6 +422,7 @@ const checkCluster = async (cluster: Cluster, options: CheckOptions): Promise<Ch
 		ledgers,
 		ineffectiveFaults: run.ineffectiveFaults,
 		seededBricks,
+		failovers: followers.reduce((sum, {failovers}) => sum + failovers, 0),
 		recoveryMs,
 		violations,
 	};
@@ -402,12 +437,16 @@ export const runConsistencyChecker = async (options: CheckOptions): Promise<Chec
 		beforeStart: mountExt4Disk,
 		isAsShipped: true,
 	});
+	const nodes = cluster.lab.hosts.map(({name}) => name);
+	using first = new CheckedFollower('follower1', cluster.host(NODES), nodes);
+	using second = new CheckedFollower('follower2', cluster.host(NODES), nodes);
+	const followers = [first, second];
 	let passed = false;
 	try {
-		const result = await checkCluster(cluster, options);
+		const result = await checkCluster(cluster, followers, options);
 		passed = result.violations.length === 0;
 		return result;
 	} finally {
-		if (!passed && options.evidence !== undefined) await saveEvidence(cluster, options.evidence);
+		if (!passed && options.evidence !== undefined) await saveEvidence(cluster, followers, options.evidence);
 	}
 };

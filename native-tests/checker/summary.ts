@@ -21,6 +21,8 @@ export const formatSummary = ({
 	acknowledgedWrites,
 	commits,
 	changes,
+	followedCommits,
+	failovers,
 	schedules,
 	seededBricks,
 	recoveryMs,
@@ -40,7 +42,7 @@ export const formatSummary = ({
 	const ofUnknown = reads.filter(({key, number}) => unknownValues.has(`${key} ${number}`)).length;
 	return [
 		`${operations.length} operations on ${ledgers.size} nodes, ${done} done, ${acknowledgedWrites} of them writes and ${commits} commits of several files; errors: ${formatCounts(errnos) || 'none'}`,
-		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))} (${computeMirrorPercent(readCounts)} % from the mirror); schedules with moved and linked files: ${schedules}`,
+		`${withQuorum} reads with quorum and ${reads.length - withQuorum} without, ${ofUnknown} of them of an unacknowledged value; read requests by source: ${formatCounts(new Map(Object.entries(readCounts)))} (${computeMirrorPercent(readCounts)} % from the mirror); schedules with moved and linked files: ${schedules}; each follower showed at least ${followedCommits} commits; failovers: ${failovers}`,
 		`${formatCounts(faults)}; attempts without effect: ${ineffectiveFaults}; the server set changed ${changes} times, ${seededBricks} of them with a copied brick; healthy ${(recoveryMs / 1000).toFixed(1)} s after the last fault; ${violations.length} violations`,
 	].join('\n');
 };

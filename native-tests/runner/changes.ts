@@ -35,7 +35,8 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/deploy/plan/':
 		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history cluster/apply cluster/undo cluster/backup grants/secrets',
 	'src/discovery/': 'membership/further-name membership/ipv6 membership/odd-members cluster/without-glusterd',
-	'src/follower/': 'grants/',
+	'src/delivery/feed/': 'grants/ checker/',
+	'src/follower/': 'grants/ checker/',
 	'src/fuse/': `${CALLS} daemon/takeover-failure cluster/hung-mount`,
 	'src/gluster/':
 		'gluster/ recovery/power-cut cluster/frozen-node cluster/lost- membership/mixed-versions membership/old-epochs',

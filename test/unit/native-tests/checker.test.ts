@@ -1,8 +1,14 @@
 /** Unit tests of the consistency checker (`npm run test:consistency`): it must reject ledgers with planted violations. */
 import test from 'ava';
 import {listShortfalls} from '../../../native-tests/checker/coverage.ts';
+import {
+	findPartialCommits,
+	type FollowerState,
+	listFollowerReads,
+} from '../../../native-tests/checker/follower-states.ts';
 import {type Ledgers, type Operation, parseLedger, type Tree} from '../../../native-tests/checker/ledger.ts';
 import {checkRegisterReads, type Restart} from '../../../native-tests/checker/register-reads.ts';
+import {RELEASE_KEYS} from '../../../native-tests/checker/registers.ts';
 import {findViolations} from '../../../native-tests/checker/violations.ts';
 import {CYCLE_MS} from '../../../native-tests/checker/workload.ts';
 
@@ -325,10 +331,50 @@ test('keeps an interrupted commit if the restarted client begins with a read', t
 	]);
 });
 
+/**
+ * Checks a follower's states after h1 has written 1 and 2 to its register, and committed 5 and 6.
+ * @param states The register and the three committed files of each, with `-` for a missing file.
+ */
+const checkFollower = (states: readonly string[], startedUs?: number): readonly string[] => {
+	const keys = ['h1', ...RELEASE_KEYS];
+	const seen = states.map((text, i): FollowerState => ({
+		values: new Map(keys.map((key, k) => [key, text[k] === '-' ? undefined : text[k]])),
+		seenUs: 100 + i,
+		startedUs: i === 0 ? startedUs : undefined,
+	}));
+	const h1 = '= set h1 1 1 2\n= set h1 2 3 4\n= commit release 5 5 6\n= commit release 6 7 8\n';
+	const ledgers = new Map([
+		['h1', parseLedger(h1)],
+		['f', listFollowerReads(seen)],
+	]);
+	const registers = Object.fromEntries(keys.map(key => [key, key === 'h1' ? '2' : '6']));
+	const tree = {registers, claims: {}, logs: {}, files: {}};
+	return [...findViolations(ledgers, tree, []), ...findPartialCommits('f', seen)];
+};
+
+test('accepts a follower that is behind, or skips states', t => {
+	t.deepEqual(checkFollower(['----', '1---', '1555', '1555', '2666'], 0), []);
+	t.deepEqual(checkFollower(['2666'], 50), []);
+});
+
+for (const [what, states, pattern, startedUs] of [
+	['returns to an older value', ['2666', '1666'], /not monotonic: f read 1/],
+	['loses a file', ['2666', '-666'], /not monotonic: f read ENOENT/],
+	['returns to a commit that it has skipped', ['2666', '2555'], /not atomic: .*f read 5/],
+	['shows a value that was never written', ['3666'], /f read 3 .* never written/],
+	['shows a part of a commit', ['2655', '2666'], /f named a state that mixes the commits 6, 5/],
+	['shows a part of the first commit', ['25--'], /mixes the commits 5, none/],
+	['starts with an outdated state', ['1666'], /not linearizable: f read 1/, 50],
+] as const)
+	test(`rejects a follower that ${what}`, t => {
+		t.regex(checkFollower(states, startedUs).join('\n'), pattern);
+	});
+
 test('a run is incomplete without enough writes, commits, reads from each source, effective faults and changes', t => {
 	const enough = {
 		acknowledgedWrites: 150,
 		commits: 3,
+		followedCommits: 2,
 		readCounts: {mirror: 700, lease: 600, uncached: 600},
 		faults: new Map([['power cut', 1]]),
 		changes: 1,
@@ -339,6 +385,7 @@ test('a run is incomplete without enough writes, commits, reads from each source
 	const idle = {
 		acknowledgedWrites: 0,
 		commits: 0,
+		followedCommits: 1,
 		readCounts: {...enough.readCounts, mirror: 9},
 		faults: new Map([['power cut', 0]]),
 		changes: 0,
@@ -347,6 +394,7 @@ test('a run is incomplete without enough writes, commits, reads from each source
 	t.deepEqual(listShortfalls(idle, 0), [
 		'acknowledged writes: 0 of 150',
 		'commits of several files: 0 of 3',
+		'commits on each follower: 1 of 2',
 		'reads from the source "mirror": 9 of 600',
 		'percentage of reads from the mirror: 0 of 34',
 		'schedules with moved and linked files: 0 of 1',
