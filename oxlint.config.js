@@ -116,7 +116,7 @@ const HOMES = {
 		'gluster/directory-heal.ts',
 		'membership/keys',
 	],
-	'prom-client': ['cluster/api/metrics.ts'],
+	'@prometheus-io/client': ['cluster/api/metrics.ts'],
 	zod: [
 		'cli',
 		'daemon',

@@ -2,7 +2,7 @@
  * This node's Prometheus metrics: the name, type, help text and source of each. docs/reference/INTERFACE.md lists the same
  * metrics.
  */
-import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
+import {collectDefaultMetrics, type Gauge, Registry} from '@prometheus-io/client';
 import {BOUNDS_MS, RESULT_CLASS_NAMES, type OpcodeStats} from '../../fuse/stats.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../../fuse/wire/abi.ts';
 import {type ControllerDecision} from '../../heal/decide.ts';
@@ -427,13 +427,13 @@ export class Metrics {
 	#createRegistry(definitions: readonly MetricDefinition[]): Registry {
 		const registry = new Registry();
 		for (const {name, type, help, samples} of definitions) {
-			// The registry only needs `name` and `get`. prom-client's metric classes store values, whereas ours are computed
+			// The registry only needs `name` and `get`. The library's metric classes store values, whereas ours are computed
 			// on demand.
 			const metric = {
 				name,
 				get: () => ({name, type, help, values: this.#snapshot === undefined ? [] : samples(this.#snapshot)}),
 			};
-			// Cast: `registerMetric` is typed for prom-client's metric classes, but rendering needs only `name` and `get`.
+			// Cast: `registerMetric` is typed for the library's metric classes, but rendering needs only `name` and `get`.
 			registry.registerMetric(metric as unknown as Gauge);
 		}
 		return registry;
