@@ -2,12 +2,12 @@
 # (the clone).
 # shellcheck shell=bash
 
-readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd bzip2 xz-utils)
+readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl bzip2 xz-utils)
 # The programs that other distributions must have. bzip2 and xz are optional: only archives in those formats need them.
-readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl zstd)
+readonly NEEDED_PROGRAMS=(glusterd glusterfsd glusterfs gluster fusermount3 getfattr ip openssl)
 # For the tests of the Debian package, systemd units, status page, manual pages and doctor (nftables), the tools that
 # tests run on the mount, and a compiler for the benchmark client.
-readonly TEST_PACKAGES=(age bind9 bind9-dnsutils btrfs-progs build-essential busybox chromium curl debhelper debian-archive-keyring dnsmasq-base e2fsprogs git haproxy inotify-tools kmod man-db musl nftables nginx postgresql procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs)
+readonly TEST_PACKAGES=(age bind9 bind9-dnsutils btrfs-progs build-essential busybox chromium curl debhelper debian-archive-keyring dnsmasq-base e2fsprogs git haproxy inotify-tools kmod man-db musl nftables nginx postgresql procps python3 rsync sqlite3 systemd tcpdump vim xfsprogs zstd)
 readonly SOAK_PACKAGES=(ansible-core lintian qemu-system-arm)
 readonly NODE_MINIMUM=26
 # The pinned Node.js, as npm ships it.
@@ -68,7 +68,7 @@ check_programs() {
 	for program in "${NEEDED_PROGRAMS[@]}"; do command -v "$program" >/dev/null || missing+=", $program"; done
 	new_node || can_install_pinned_node || missing+=", Node.js $NODE_MINIMUM or newer with npm"
 	[ -z "$missing" ] ||
-		fail "missing programs: ${missing#, }" "Install them with your package manager. HekaFS needs GlusterFS 10 or newer (server and FUSE client), fuse3, attr, iproute2, openssl and zstd."
+		fail "missing programs: ${missing#, }" "Install them with your package manager. HekaFS needs GlusterFS 10 or newer (server and FUSE client), fuse3, attr, iproute2 and openssl."
 }
 
 check_machine() {

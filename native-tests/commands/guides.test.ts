@@ -142,7 +142,7 @@ const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Pro
 };
 
 nativeTest(
-	[...LAB, 'gluster', 'zstd', 'age', 'nginx'],
+	[...LAB, 'gluster', 'age', 'nginx'],
 	'the commands in the guides work as documented',
 	async t => {
 		await using admins = await startAdminLab(3);

@@ -68,7 +68,7 @@ nativeTest([], 'fails if npm silently omits the pinned Node.js', async t => {
 
 nativeTest(['root', 'fuse'], 'lists all missing programs at once on a machine without apt-get', async t => {
 	// Other distributions offer dpkg, too.
-	const present = {'dpkg-query': '', glusterfs: '', fusermount3: '', ip: '', zstd: ''};
+	const present = {'dpkg-query': '', glusterfs: '', fusermount3: '', ip: ''};
 	await using box = await createSandbox({...present, id: 'echo 0', uname: 'echo Linux'});
 	for (const step of ['check_machine', 'install_packages']) {
 		const result = await box.bash(`PATH=$root/bin; ${step}`);

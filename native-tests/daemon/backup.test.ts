@@ -314,12 +314,6 @@ soakTest(
 			readonly [prefix: readonly string[], file: string, exitCode: number, message: RegExp]
 		> = [
 			[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
-			[
-				['env', 'PATH=/nonexistent'],
-				path.join(daemon.directory, 'b.tar.zst'),
-				7,
-				/the program zstd is not installed\n.*apt-get install -y zstd/,
-			],
 			[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
 			[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],
 			[[], path.join(daemon.directory, 'b.zip'), 2, /does not have an archive extension/],

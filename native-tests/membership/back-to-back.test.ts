@@ -4,7 +4,7 @@ import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 
-const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
+const NEEDS = [...LAB, 'gluster'] as const;
 
 soakTest(NEEDS, 'each command waits for the filesystem on a node that has just started', async t => {
 	await using cluster = await Cluster.up(2);

@@ -21,7 +21,7 @@ import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
 const fourNodes = sharedCluster(4, 3);
 
-const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
+const NEEDS = [...LAB, 'gluster'] as const;
 const UID = 'tenants/acme/uid';
 
 const waitForArchive = async (host: Host, expected: string): Promise<void> => {

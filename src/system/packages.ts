@@ -12,7 +12,6 @@ const DEBIAN_PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	openssl: 'openssl',
 	tar: 'tar',
 	xz: 'xz-utils',
-	zstd: 'zstd',
 };
 
 /** Whether this machine has apt-get. PATH is ignored, because a remedy runs in the admin's shell. */

@@ -7,7 +7,7 @@ import {posix} from 'node:path';
 import {createInterface} from 'node:readline';
 import {type Readable, Writable} from 'node:stream';
 import {text} from 'node:stream/consumers';
-import {createGunzip, createGzip} from 'node:zlib';
+import {constants, createGunzip, createGzip, createZstdCompress, createZstdDecompress} from 'node:zlib';
 import {HekafsError} from '../../system/errors.ts';
 import {describeInstallation} from '../../system/packages.ts';
 import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
@@ -122,7 +122,9 @@ export const writeStream = async (
 	{fd, compression, recipients, signal}: ArchiveTarget,
 ): Promise<void> => {
 	const filters: Filter[] = [];
-	if (compression !== 'none') filters.push(compression === 'zstd' ? ['zstd', '-q', '-c'] : createGzip());
+	// Unlike zstd(1), the library writes no checksum by default, and tar has none for contents.
+	if (compression === 'zstd') filters.push(createZstdCompress({params: {[constants.ZSTD_c_checksumFlag]: 1}}));
+	if (compression === 'gzip') filters.push(createGzip());
 	if (recipients !== undefined) {
 		const options = Object.entries<readonly string[]>({...recipients});
 		filters.push([
@@ -267,13 +269,9 @@ const pipeThroughTar = async (
 			if (limits !== undefined) abortOnError(() => requireLength(file, length, getMaxArchiveBytes(limits)));
 		});
 		const filters: Filter[] = identity === undefined ? [] : [['age', '--decrypt', `--identity=${identity}`]];
-		// bsdtar pads a compressed stream with zeros. zstd passes them on with -f, and bzip2 exits without reading them.
-		if (compression !== 'none')
-			filters.push(
-				compression === 'gzip'
-					? createGunzip()
-					: [compression, '-d', '-c', ...(compression === 'zstd' ? ['-q', '-f'] : [])],
-			);
+		if (compression === 'zstd') filters.push(createZstdDecompress());
+		else if (compression === 'gzip') filters.push(createGunzip());
+		else if (compression !== 'none') filters.push([compression, '-d', '-c']);
 		const {streams, subprocesses} = await runFilters(
 			createReadStream('', keepOpenOptions(fd)),
 			filters,
@@ -299,6 +297,7 @@ const pipeThroughTar = async (
 				},
 			);
 		if (failed !== undefined) throw damagedArchiveError(file, firstLines(failed.stderr));
+		// bsdtar pads a compressed stream with zeros, and bzip2 exits without reading them.
 		const isPadded = compression === 'bzip2' && subprocesses.length === 0;
 		const broken = streams.find(error => !isPadded || !isClosedPipe(error));
 		if (broken !== undefined) throw damagedArchiveError(file, broken.message);

@@ -1,4 +1,4 @@
-/** Connects streams and the subprocesses that archive, compress and encrypt: tar, zstd, xz, bzip2 and age. */
+/** Connects streams and the subprocesses that archive, compress and encrypt: tar, xz, bzip2 and age. */
 import {type ChildProcessWithoutNullStreams, spawn} from 'node:child_process';
 import {type Readable, Transform, type Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
@@ -6,7 +6,7 @@ import {HekafsError} from '../../system/errors.ts';
 import {hasErrorCode} from '../../system/posix/errno.ts';
 import {describeInstallation} from '../../system/packages.ts';
 
-type SubprocessName = 'age' | 'bzip2' | 'tar' | 'xz' | 'zstd';
+type SubprocessName = 'age' | 'bzip2' | 'tar' | 'xz';
 
 /** A stream transformation, or the command line of a subprocess that reads stdin and writes stdout. */
 export type Filter = Transform | readonly [name: SubprocessName, ...args: string[]];
@@ -45,12 +45,11 @@ export class Subprocess implements AsyncDisposable {
 		this.ended = new Promise((resolve, reject) => {
 			child.once('error', error => {
 				const missing = hasErrorCode(error, 'ENOENT');
-				const alternative = name === 'zstd' ? ' FILE.tar.gz does not need it.' : '';
 				reject(
 					new HekafsError(
 						'HEKAFS_PROGRAM_MISSING',
 						`the program ${name} ${missing ? 'is not installed' : 'cannot be started'}`,
-						{...(missing ? {} : {cause: error}), remedy: describeInstallation(name) + alternative},
+						{...(missing ? {} : {cause: error}), remedy: describeInstallation(name)},
 					),
 				);
 			});

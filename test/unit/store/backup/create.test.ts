@@ -204,24 +204,26 @@ test('does not overwrite a target that appears during the backup, and removes th
 	t.deepEqual(listArchives(mirror), ['all.tar']);
 });
 
-test.serial('explains how to install a missing zstd or age, which the Debian package asks for', async t => {
+test('a .tar.zst has a checksum of its content', async t => {
+	const mirror = new ScratchMirror(t);
+	await backUp(mirror, 'all.tar.zst');
+	// Content_Checksum_Flag in the frame's header (RFC 8878, 3.1.1.1.1).
+	t.is(fs.readFileSync(beside(mirror, 'all.tar.zst'))[4]! & 0b100, 0b100);
+});
+
+test.serial('explains how to install a missing age, which the Debian package asks for', async t => {
 	const mirror = new ScratchMirror(t);
 	const before = process.env['PATH'];
 	t.teardown(() => (process.env['PATH'] = before));
 	process.env['PATH'] = mirror.tree;
-	const error = await t.throwsAsync(backUp(mirror, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
-	t.is(
-		describeError(error),
-		`the program zstd is not installed\n  ${describeInstallation('zstd')} FILE.tar.gz does not need it.`,
-	);
-	await t.throwsAsync(backUp(mirror, 'all.tar.gz.age', {recipients: {recipient: ['age1']}}), {
-		message: 'the program age is not installed',
+	const error = await t.throwsAsync(backUp(mirror, 'all.tar.zst.age', {recipients: {recipient: ['age1']}}), {
+		code: 'HEKAFS_PROGRAM_MISSING',
 	});
+	t.is(describeError(error), `the program age is not installed\n  ${describeInstallation('age')}`);
 	t.deepEqual(listArchives(mirror), []);
 	const control = fs.readFileSync(
 		new URL('../../../../../packaging/debian/control', import.meta.url),
 		'utf8',
 	);
-	t.regex(control, /^Depends:.* zstd,/m);
 	t.regex(control, /^Recommends: age,/m);
 });
