@@ -9,12 +9,12 @@
       register: hekafs_command
 
     # Such a host cannot run beside upgraded ones.
-    - name: Refuse to upgrade from version 0.4 or earlier
+    - name: Refuse to upgrade from version 0.5 or earlier
       ansible.builtin.command: hfs_config --version
       register: hekafs_version
       when: hekafs_command.stat.exists
       changed_when: false
-      failed_when: hekafs_version.stdout is search('^0[.][1234][.]')
+      failed_when: hekafs_version.stdout is search('^0[.][1-5][.]')
 
     - name: Install the package
       ansible.builtin.include_role:

@@ -141,27 +141,23 @@ const recoverAndMigrate = async (t: ExecutionContext, h2: Admin, h3: Admin): Pro
 	t.is(await bash(t, h2, 'cat /srv/old-config/a.conf'), 'kept\n');
 };
 
-nativeTest(
-	[...LAB, 'gluster', 'age', 'nginx'],
-	'the commands in the guides work as documented',
-	async t => {
-		await using admins = await startAdminLab(3);
-		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
-		try {
-			await checkCommands(t, readDocumentedCommands('docs/guides/SETUP.md'), name => admins.on(name!));
-			await bash(t, h1, 'cd /etc/hekafs/tenants && mkdir acme && echo 10000 >acme/uid');
-			await bash(t, h2, 'echo 20000 >/etc/hekafs/tenants/acme/uid');
-			for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
-			await runReadme(t, admins);
-			await runReadOnlySections(t, h1);
-			await runNginxGuides(t, [h1, h2, h3]);
-			await loseKeys(t, h1, h3);
-			await changeServers(t, h1, h3);
-			if (HAS_SOAK_TESTS) await recoverAndMigrate(t, h2, h3);
-		} catch (error) {
-			for (const admin of [h1, h2, h3])
-				t.log(admin.host.name, (await admin.bash('tail -n 60 /var/log/hekafs/hekafsd.log')).stdout);
-			throw error;
-		}
-	},
-);
+nativeTest([...LAB, 'gluster', 'age', 'nginx'], 'the commands in the guides work as documented', async t => {
+	await using admins = await startAdminLab(3);
+	const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];
+	try {
+		await checkCommands(t, readDocumentedCommands('docs/guides/SETUP.md'), name => admins.on(name!));
+		await bash(t, h1, 'cd /etc/hekafs/tenants && mkdir acme && echo 10000 >acme/uid');
+		await bash(t, h2, 'echo 20000 >/etc/hekafs/tenants/acme/uid');
+		for (const host of admins.lab.hosts) await waitForSentinel(host, 'healthy', true);
+		await runReadme(t, admins);
+		await runReadOnlySections(t, h1);
+		await runNginxGuides(t, [h1, h2, h3]);
+		await loseKeys(t, h1, h3);
+		await changeServers(t, h1, h3);
+		if (HAS_SOAK_TESTS) await recoverAndMigrate(t, h2, h3);
+	} catch (error) {
+		for (const admin of [h1, h2, h3])
+			t.log(admin.host.name, (await admin.bash('tail -n 60 /var/log/hekafs/hekafsd.log')).stdout);
+		throw error;
+	}
+});

@@ -47,7 +47,7 @@ nativeTest(
 
 soakTest(
 	[...LAB, 'fuse', 'gluster', 'debhelper', 'systemd'],
-	'dpkg upgrades three servers from the package of 0.5.0, one by one, without failing a write',
+	'dpkg upgrades three servers from the package of 0.6.0, one by one, without failing a write',
 	async t => {
 		const clone = mkdtempSync(path.join(tmpdir(), 'hekafs-old-package-'));
 		t.teardown(() => rmSync(clone, {recursive: true, force: true}));

@@ -1,4 +1,4 @@
-/** Upgrades a real installation of version 0.5.0 node by node, with the package's postinst. */
+/** Upgrades a real installation of version 0.6.0 node by node, with the package's postinst. */
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -53,7 +53,7 @@ const readPid = async (host: Host, name: string): Promise<string> => host.readFi
 const upgrade = async (t: ExecutionContext, host: Host, hosts: readonly Host[]): Promise<void> => {
 	const [daemon, brick] = [await readPid(host, 'hekafsd'), await readPid(host, 'brick')];
 	await unpack(host, repositoryPath);
-	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.5.0`), '');
+	t.is(await sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.6.0`), '');
 	t.is(await readPid(host, 'hekafsd'), daemon, 'a reload, not a restart');
 	await waitForSentinel(host, 'healthy', true);
 	t.not(await readPid(host, 'brick'), brick, 'the brick has its new volfile before the node is healthy');
@@ -100,7 +100,7 @@ const withReadChecks = async (
 	}
 };
 
-soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.5.0 one by one under writers', async t => {
+soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.6.0 one by one under writers', async t => {
 	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
 	t.teardown(async () => rm(build, {recursive: true}));
 	await provideOldCommit();
@@ -110,7 +110,7 @@ soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.5.0 one by one under
 	const [h1, h2, h3] = hosts as [Host, Host, Host];
 	await Promise.all(hosts.map(async host => startOldVersion(host, build)));
 	await sh(h1, 'hfs_config serve; hfs_config init');
-	const token = (await sh(h1, 'hfs_config token')).trim();
+	const token = (await sh(h1, 'hfs_config token --nodes 2')).trim();
 	for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
 	await sh(
 		h2,

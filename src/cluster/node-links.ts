@@ -3,7 +3,7 @@ import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {type NodeLinks} from '../delivery/rollout/hook-turn.ts';
 import {type ControllerState} from '../heal/controller-state.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {describeCauses, HekafsError} from '../system/errors.ts';
+import {HekafsError} from '../system/errors.ts';
 import {times} from '../system/times.ts';
 import {type PeerClient} from './api/peer-client.ts';
 import {probePorts} from './api/reach.ts';
@@ -54,8 +54,7 @@ export const testLinks = async (
 			).open;
 		} catch (error) {
 			if (!(error instanceof HekafsError)) throw error;
-			// HekaFS 0.5.0 lacks the endpoint.
-			return /path not found/.test(describeCauses(error)) ? [] : undefined;
+			return undefined;
 		}
 	};
 	const replies = witnesses.map(async ({uuid}) => askBack(uuid));

@@ -26,7 +26,6 @@ export interface ValidatorExchangeOptions {
 const identify = ({name, patterns}: Pick<PeerValidator, 'name' | 'patterns'>): string =>
 	JSON.stringify([name, patterns]);
 
-/** Version 0.5.0 reports its validators without patterns, so they bind no other node. */
 export class ValidatorExchange {
 	readonly #options: ValidatorExchangeOptions;
 	#local: ReturnType<ValidatorExchangeOptions['listLocal']> = [];

@@ -147,15 +147,11 @@ class AttributeEncoder {
 export const encodeDevice = (major: number, minor: number): number =>
 	((minor & 0xff) | (major << 8) | ((minor & ~0xff) << 12)) >>> 0;
 
-/**
- * Collects the entries of one listing in the reply buffer. One per thread, `reset` for each request. READDIRPLUS arrives
- * only on a mount that version 0.3 has created and reloads have preserved. Its entries carry no attributes.
- */
+/** Collects the entries of one listing in the reply buffer. One per thread, `reset` for each request. */
 class DirBuffer implements DirSink {
 	readonly #reply: ReplyBuffer;
 	#at = OUT_HEADER_SIZE;
 	#end = OUT_HEADER_SIZE;
-	#plus = false;
 
 	constructor(reply: ReplyBuffer) {
 		this.#reply = reply;
@@ -165,10 +161,9 @@ class DirBuffer implements DirSink {
 	 * Starts a new listing.
 	 * @param size The size of the kernel's buffer, in bytes.
 	 */
-	reset(size: number, plus: boolean): void {
+	reset(size: number): void {
 		this.#at = OUT_HEADER_SIZE;
 		this.#end = OUT_HEADER_SIZE + Math.min(size, this.#reply.capacity);
-		this.#plus = plus;
 	}
 
 	/** Bytes of payload so far. */
@@ -177,27 +172,20 @@ class DirBuffer implements DirSink {
 	}
 
 	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint): boolean {
-		if (!this.#beginEntry(name.length)) return false;
+		if (!this.#hasRoomFor(name.length)) return false;
 		this.#at = this.#reply.putDirent(this.#at, name, ino, dtype, nextOffset);
 		return true;
 	}
 
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean {
 		const nameLength = readNameLength(records, at);
-		if (!this.#beginEntry(nameLength)) return false;
+		if (!this.#hasRoomFor(nameLength)) return false;
 		this.#at = this.#reply.putRecord(this.#at, records, words, at, nameLength);
 		return true;
 	}
 
-	/** Returns false if the entry does not fit. */
-	#beginEntry(nameLength: number): boolean {
-		const size = direntSize(nameLength) + (this.#plus ? ENTRY_OUT_SIZE : 0);
-		if (this.#at + size > this.#end) return false;
-		if (this.#plus) {
-			this.#reply.putNoEntry(this.#at);
-			this.#at += ENTRY_OUT_SIZE;
-		}
-		return true;
+	#hasRoomFor(nameLength: number): boolean {
+		return this.#at + direntSize(nameLength) <= this.#end;
 	}
 }
 
@@ -333,10 +321,10 @@ export class Dispatcher {
 		return ENTRY_OUT_SIZE + OPEN_OUT_SIZE;
 	}
 
-	/** Runs READDIR, or READDIRPLUS if `plus` is set. Returns the payload size or a negative errno. */
-	runReaddir(plus: boolean): number {
+	/** Runs READDIR. Returns the payload size or a negative errno. */
+	runReaddir(): number {
 		const r = this.request;
-		this.directory.reset(r.uint32(56), plus);
+		this.directory.reset(r.uint32(56));
 		const result = this.ops.readdir(this.caller, r.nodeid, r.fh, r.int64(48), this.directory);
 		// The filesystem counts the entries added before a failure as listed, so they must reach the kernel.
 		return result < 0 && this.directory.size === 0 ? result : this.directory.size;
@@ -425,8 +413,9 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	// Handled once, before any worker starts (`handshake` in device.ts).
 	INIT: () => Errno.EIO,
 	OPENDIR: (d, r) => d.encodeOpen(d.ops.opendir(d.caller, r.nodeid, r.uint32(40))),
-	READDIR: d => d.runReaddir(false),
-	READDIRPLUS: d => d.runReaddir(true),
+	READDIR: d => d.runReaddir(),
+	// Not negotiated (wire/init.ts).
+	READDIRPLUS: () => Errno.ENOSYS,
 	RELEASEDIR: (d, r) => (d.ops.releasedir(d.caller, r.nodeid, r.fh), 0),
 	FSYNCDIR: (d, r) => d.ops.fsyncdir(d.caller, r.nodeid, r.fh, (r.uint32(48) & FUSE_FSYNC_FDATASYNC) !== 0),
 	GETLK: getlk,

@@ -41,7 +41,7 @@ const SLEEP_MS = 250;
  * Listings stay on the thread that read the directory. So does STATFS, which fts(3) sends in each walk, or every worker
  * would compile the code that serves the walk. If one of these runs long, the standby still takes over.
  */
-const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS, OPCODE.STATFS]);
+const STICKY_OPCODES: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.STATFS]);
 
 /** Allocates the shared memory for `ReaderElection`. */
 export const createElectionBuffer = (): SharedArrayBuffer =>

@@ -231,7 +231,7 @@ const reportSchema = z
 		space: z
 			.object({
 				level: z.enum(SPACE_LEVELS),
-				reservedForRoot: z.boolean().optional(),
+				reservedForRoot: z.boolean(),
 				freeBytes: count,
 				freeInodes: count.nullable(),
 			})
@@ -241,8 +241,8 @@ const reportSchema = z
 			.object({
 				usedBytes: count.nullable(),
 				limitBytes: count,
-				usedEntries: count.nullable().default(null),
-				limitEntries: count.default(0),
+				usedEntries: count.nullable(),
+				limitEntries: count,
 			})
 			.optional(),
 		gate: z.object({

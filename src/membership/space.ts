@@ -8,8 +8,8 @@ type SpaceLevel = (typeof SPACE_LEVELS)[number];
 /** The free space on a brick's disk. */
 export interface BrickSpace {
 	readonly level: SpaceLevel;
-	/** Whether the disk does not count towards the quorum for the new data of other users. Absent from 0.5.0. */
-	readonly reservedForRoot?: boolean | undefined;
+	/** Whether the disk does not count towards the quorum for the new data of other users. */
+	readonly reservedForRoot: boolean;
 	/** Bytes available to root, which can exceed what df(1) shows. */
 	readonly freeBytes: number;
 	/** Null if the filesystem does not count inodes. */
@@ -93,7 +93,6 @@ export interface QuotaUsage {
 	readonly usedBytes: number | null;
 	readonly limitBytes: number;
 	readonly usedEntries: number | null;
-	/** 0 in the report of 0.5.0, which has no such limit. */
 	readonly limitEntries: number;
 }
 

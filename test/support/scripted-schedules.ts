@@ -39,7 +39,7 @@ export const RESTART_AFTER_VOTE = isolateFirstServerAt('writeRecord', true);
 
 /**
  * Between the check for pending heals and the fence, node 3 writes only to the leaving server, whose self-heal daemon
- * has died. Node 3 does not ask whether the other brick is in service, as with version 0.5.0.
+ * has died. Node 3 does not ask whether the other brick is in service.
  */
 export const UNHEALED_RETIREMENT = script(3, [1, 2], async run => {
 	run.submit({kind: 'retire', node: 1, subject: 1});

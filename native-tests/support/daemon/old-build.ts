@@ -4,7 +4,7 @@ import {statSync} from 'node:fs';
 import {repositoryPath} from '../programs.ts';
 import {runOrThrow} from '../lab/run-command.ts';
 
-/** The commit of each release, oldest first. */
+/** The commit of each release that has fixtures, oldest first. */
 export const RELEASES = {
 	'0.1.0': '3c021ad01e52459f004581a253fc6b48a7e5cb76',
 	'0.2.0': '51b34f489cc415569558bbb80af086d0644f0eac',
@@ -15,7 +15,8 @@ export const RELEASES = {
 export type Release = keyof typeof RELEASES;
 
 /** The only release from which a running cluster can be upgraded. */
-export const PREVIOUS_RELEASE = '0.5.0' satisfies Release;
+export const PREVIOUS_RELEASE = '0.6.0';
+const PREVIOUS_COMMIT = 'c78b0d5f5cb83ac4c5425956b813167497f17c81';
 
 /** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
 const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
@@ -27,7 +28,7 @@ const hasCommit = (commit: string): boolean =>
  * Fetches a commit, by default that of `PREVIOUS_RELEASE`, into a shallow clone that lacks it.
  * @throws Error with git's message if the remote `origin` does not provide it.
  */
-export const provideOldCommit = async (commit: string = RELEASES[PREVIOUS_RELEASE]): Promise<void> => {
+export const provideOldCommit = async (commit = PREVIOUS_COMMIT): Promise<void> => {
 	if (hasCommit(commit)) return;
 	// Objects that belong to root would make later git commands of the clone's owner fail.
 	const {uid, gid} = statSync(repositoryPath);
@@ -46,20 +47,14 @@ export const provideOldCommit = async (commit: string = RELEASES[PREVIOUS_RELEAS
  * Extracts the sources of a commit, by default that of `PREVIOUS_RELEASE`.
  * @param directory An empty directory. It gets the modules of that commit's lock file.
  */
-export const extractOldCommit = async (
-	directory: string,
-	commit: string = RELEASES[PREVIOUS_RELEASE],
-): Promise<void> => {
+export const extractOldCommit = async (directory: string, commit = PREVIOUS_COMMIT): Promise<void> => {
 	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, commit]);
 	const extract = 'cd "$1" && tar -xf source.tar && npm ci --ignore-scripts --prefer-offline --no-audit';
 	await runOrThrow([], ['sh', '-c', extract, 'sh', directory]);
 };
 
 /** Extracts a commit as `extractOldCommit` does, and builds its `dist/bin`. Its `hekafs-up` then builds nothing. */
-export const buildOldCommit = async (
-	directory: string,
-	commit: string = RELEASES[PREVIOUS_RELEASE],
-): Promise<void> => {
+export const buildOldCommit = async (directory: string, commit = PREVIOUS_COMMIT): Promise<void> => {
 	await extractOldCommit(directory, commit);
 	const build = 'cd "$1" && node_modules/.bin/tsc --noCheck && scripts/bundle.sh && touch dist/.built';
 	await runOrThrow([], ['sh', '-c', build, 'sh', directory]);

@@ -18,7 +18,7 @@ const OPCODES_BY_KIND: Readonly<Record<string, readonly OpcodeName[]>> = {
 	attributes: ['GETATTR', 'ACCESS', 'GETXATTR', 'LISTXATTR'],
 	open: ['OPEN', 'OPENDIR'],
 	read: ['READ', 'READLINK', 'LSEEK'],
-	list: ['READDIR', 'READDIRPLUS'],
+	list: ['READDIR'],
 	create: ['CREATE', 'MKNOD', 'MKDIR', 'SYMLINK', 'LINK', 'TMPFILE'],
 	remove: ['UNLINK', 'RMDIR'],
 	rename: ['RENAME', 'RENAME2'],

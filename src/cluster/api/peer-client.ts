@@ -1,6 +1,6 @@
 /** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
 import {createWriteStream} from 'node:fs';
-import {getErrorCode, HekafsError} from '../../system/errors.ts';
+import {HekafsError} from '../../system/errors.ts';
 import {type BlameCommand, type PeerPort, type ChangeCommand} from '../../heal/ports.ts';
 import {type HttpResponse, type SinkOpener, TooLargeError} from '../../system/util/http-exchange.ts';
 import {ConnectionPool} from '../../membership/keys/connection-pool.ts';
@@ -300,21 +300,7 @@ export const createPeerPort = (
 			return reply.entries;
 		},
 		replica: async (peer, request) => client.poll(peer, '/v1/peer/replica', request, REPLICA_TIMEOUT_MS),
-		links: async (peer, request) => {
-			try {
-				return await client.sendOnce(peer, '/v1/peer/links', request, times.witnessWaitMs);
-			} catch (error) {
-				if (getErrorCode(error) === 'HEKAFS_PEER_UNREACHABLE') throw error;
-				// Version 0.5.0 tells the same in its replica's status, but only once its own mount has dropped a host.
-				const {up} = await client.sendOnce(
-					peer,
-					'/v1/peer/replica',
-					{setId: request.setId},
-					REPLICA_TIMEOUT_MS,
-				);
-				return {used: up.length === 0 ? null : request.lost.filter(uuid => up.includes(uuid))};
-			}
-		},
+		links: async (peer, request) => client.sendOnce(peer, '/v1/peer/links', request, times.witnessWaitMs),
 	};
 };
 

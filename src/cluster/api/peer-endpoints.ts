@@ -113,11 +113,11 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/locks': {handler: 'peers.locks', request: setRequestSchema},
 	/** What this server knows about the heals among the connected bricks. */
 	'/v1/peer/replica': {handler: 'replica.handle', request: replicaRequestSchema, reply: replicaStatusSchema},
-	/** Which of the bricks that the sender has lost this server uses. Version 0.5.0 lacks this. */
+	/** Which of the bricks that the sender has lost this server uses. */
 	'/v1/peer/links': {handler: 'links.handle', request: linksRequestSchema, reply: linksReplySchema},
 	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
 	'/v1/peer/reach': {handler: 'reach.handle', request: reachRequestSchema, reply: reachResponseSchema},
-	/** Like `reach`, but only connects. Version 0.5.0 lacks this. */
+	/** Like `reach`, but only connects. */
 	'/v1/peer/connect-back': {
 		handler: 'reach.connectBack',
 		request: reachRequestSchema,
@@ -152,7 +152,7 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/pool': {handler: 'trust.pool', reply: z.object({peers: z.array(nodeUuidSchema).readonly()})},
 	/** Retires this node as a config server, because the sender is about to remove it. */
 	'/v1/peer/retire': {handler: 'trust.retire'},
-	/** Erases this node's copies of the files, given the revocation of its key. Version 0.5.0 lacks this. */
+	/** Erases this node's copies of the files, given the revocation of its key. */
 	'/v1/peer/erase': {handler: 'trust.erase', request: z.object({records: keyRecordsSchema})},
 	/** The TCP connections that root on this node has to a port on other nodes. */
 	'/v1/peer/connections': {
@@ -178,7 +178,7 @@ export const PEER_ENDPOINTS = {
 		reply: nodeLocksSchema,
 	},
 	...DELIVERY_ENDPOINTS,
-	/** The IDs of user and group names on this node. Version 0.5.0 lacks this. */
+	/** The IDs of user and group names on this node. */
 	'/v1/peer/accounts': {
 		handler: 'memberQueries.lookUpAccounts',
 		request: accountsRequestSchema,
@@ -200,7 +200,7 @@ export const PEER_ENDPOINTS = {
 		request: hintPositionSchema,
 		reply: hintSchema.extend({epoch: z.string(), keyring: z.string(), isCommitting: z.boolean()}),
 	},
-	/** Reads the grants again, and reports their last contacts. Version 0.5.0 lacks this. */
+	/** Reads the grants again, and reports their last contacts. */
 	'/v1/peer/grants': {handler: 'grants.sync', reply: z.object({contacts: contactsSchema})},
 	'/v1/peer/purge': {handler: 'purger.releaseCopies', reply: nodeCopiesSchema},
 	'/v1/peer/scrub': {handler: 'scrubber.handleRequest', request: scrubRequestSchema},
@@ -212,7 +212,7 @@ export const PEER_ENDPOINTS = {
 	'/v1/peer/recovery': {handler: 'recovery.handlePeerRequest', request: peerRequestSchema},
 	/** Responds with a tar stream. */
 	'/v1/peer/recovery-tree': {kind: 'download', handler: 'recovery.sendTree', request: treeRequestSchema},
-	/** Responds with the result of `readBatch`. Version 0.5.0 lacks this. */
+	/** Responds with the result of `readBatch`. */
 	'/v1/peer/batch': {
 		kind: 'download',
 		handler: 'seeds.batch',

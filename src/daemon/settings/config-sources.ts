@@ -105,11 +105,6 @@ const formatSuggestion = (name: string, candidates: readonly string[]): string =
 	return nearest === undefined ? '' : `; did you mean ${nearest}?`;
 };
 
-/** The version that removed each setting, and why. */
-const REMOVED_SETTINGS: ReadonlyMap<string, string> = new Map([
-	['page-changes', '0.5: the status page shows only the number of changes'],
-]);
-
 /** Reads the settings in the configuration file, appending errors to `problems`. */
 const readFileSettings = (
 	program: Command,
@@ -123,12 +118,7 @@ const readFileSettings = (
 	return read.entries.flatMap(({key, value, line}): RawSetting[] => {
 		const option = options.get(key);
 		if (option !== undefined) return [{option, text: value, origin: `${file}:${line}`, source: 'config'}];
-		const removal = REMOVED_SETTINGS.get(key);
-		const problem =
-			removal !== undefined
-				? `the setting '${key}' was removed in version ${removal}. Delete this line.`
-				: `unknown key '${key}'${formatSuggestion(key, [...options.keys()])}`;
-		problems.push(`${file}:${line}: ${problem}`);
+		problems.push(`${file}:${line}: unknown key '${key}'${formatSuggestion(key, [...options.keys()])}`);
 		return [];
 	});
 };

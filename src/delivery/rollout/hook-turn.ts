@@ -40,7 +40,7 @@ export const lostNodesSchema: z.ZodType<readonly LostNode[]> = z.array(
 /** By description: whether each kind of connection between this node and the cluster works. */
 export type NodeLinks = ReadonlyMap<string, boolean>;
 
-/** What a node tells the others about one hook. HekaFS 0.5.0 does not send the optional fields. */
+/** What a node tells the others about one hook. */
 export interface TurnState {
 	/** The longest time for which the node may still start or run the hook; 0 if it is not active. */
 	readonly activeMs: number;

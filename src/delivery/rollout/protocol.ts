@@ -17,12 +17,12 @@ export const hookResultsSchemas = {
 		/** Why the results may lack a hook. */
 		warning: reasonSchema.optional(),
 		results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
-		/** See `HookResultsReply`. HekaFS 0.5.0 does not send it. */
+		/** See `HookResultsReply`. */
 		watched: z
 			.array(z.object({hook: reasonSchema, patterns: z.array(z.string()).readonly()}))
 			.readonly()
 			.optional(),
-		/** See `HookResultsReply`. HekaFS 0.5.0 does not send it. */
+		/** See `HookResultsReply`. */
 		vanished: z
 			.array(z.object({hook: reasonSchema, node: nodeUuidSchema}))
 			.readonly()

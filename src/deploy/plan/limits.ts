@@ -19,7 +19,7 @@ export const getSourceLimits = ({quota}: StatusReport, isBackup = false): Source
 		Math.max(isBackup ? getOverdraftLimit(limit) : limit, used ?? 0);
 	return {
 		bytes: getLimit(quota.limitBytes, quota.usedBytes),
-		entries: getLimit(quota.limitEntries || LARGEST_SOURCE.entries, quota.usedEntries),
+		entries: getLimit(quota.limitEntries, quota.usedEntries),
 		depth,
 	};
 };

@@ -1,5 +1,5 @@
 /** Builds replies in a reusable buffer: the header, and the structs that need no types from other folders. */
-import {DIRENT_SIZE, ENTRY_OUT_SIZE, OUT_HEADER_SIZE, STATFS_OUT_SIZE} from './abi.ts';
+import {DIRENT_SIZE, OUT_HEADER_SIZE, STATFS_OUT_SIZE} from './abi.ts';
 
 /** The offset of the name in a getdents64(2) record (linux/dirent.h). */
 const RECORD_NAME = 19;
@@ -139,11 +139,6 @@ export class ReplyBuffer {
 		u32[(next >>> 2) - 1] = 0;
 		for (let i = 0; i < nameLength; i++) memory[offset + DIRENT_SIZE + i] = records[at + RECORD_NAME + i]!;
 		return next;
-	}
-
-	/** Writes an all-zero fuse_entry_out at `offset`, which in READDIRPLUS means an entry without attributes. */
-	putNoEntry(offset: number): void {
-		this.u32.fill(0, offset >>> 2, (offset + ENTRY_OUT_SIZE) >>> 2);
 	}
 }
 

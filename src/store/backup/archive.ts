@@ -123,7 +123,8 @@ export const writeStream = async (
 ): Promise<void> => {
 	const filters: Filter[] = [];
 	// Unlike zstd(1), the library writes no checksum by default, and tar has none for contents.
-	if (compression === 'zstd') filters.push(createZstdCompress({params: {[constants.ZSTD_c_checksumFlag]: 1}}));
+	if (compression === 'zstd')
+		filters.push(createZstdCompress({params: {[constants.ZSTD_c_checksumFlag]: 1}}));
 	if (compression === 'gzip') filters.push(createGzip());
 	if (recipients !== undefined) {
 		const options = Object.entries<readonly string[]>({...recipients});

@@ -141,7 +141,7 @@ const summarySchema = z.object({
 	format: z.literal(1),
 	/** Wall time, like `beginMs`. */
 	checkedMs: z.number(),
-	/** When the first scan ended, in cluster time. Unused, but version 0.5.0 rejects a summary without it. */
+	/** When the first scan ended, in cluster time. Unused, but version 0.6.0 rejects a summary without it. */
 	startedMs: z.number(),
 	beginMs: z.number(),
 	/** The inode number of the history's directory, which changes when the history is copied to a new volume. */

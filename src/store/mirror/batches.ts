@@ -29,7 +29,7 @@ export const BATCH_PATHS = 512;
 export const BATCH_PATH_BYTES = 1024;
 /** A server that takes longer delays the mirror more than reading from the mount does. */
 const getTimeoutMs = (paths: number): number => 1500 + 20 * paths;
-/** After a failure, the mount is used for this long. A server of version 0.5.0 refuses every request. */
+/** After a failure, the mount is used for this long. */
 const PAUSE_MS = 5000;
 /** The thread ends unless a periodic writer would start it again. */
 const THREAD_IDLE_MS = 1.25 * times.periodicMs;

@@ -151,7 +151,7 @@ test('CREATE skips unknown extensions', t => {
 	t.is(dispatcher.caller.suppGroup, undefined);
 });
 
-test('READDIR and READDIRPLUS encode as many entries as fit', t => {
+test('READDIR encodes as many entries as fit', t => {
 	const body = Buffer.alloc(40);
 	body.writeUInt32LE(7, 0);
 	const requestWithSize = (opcode: number, size: number): Buffer => {
@@ -169,14 +169,14 @@ test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 	});
 	t.deepEqual(plain.send(requestWithSize(OPCODE.READDIR, 64)), goldenBytes('reply-readdir'));
 	t.deepEqual(fits, [true, true, false]);
-	const plus = setUp({
+	const failing = setUp({
 		readdir: (_c, _n, _f, _o, sink) => {
-			sink.add(Buffer.from('..'), 1n, 4, 1n);
-			sink.add(Buffer.from('name'), 77n, 8, 2n);
+			sink.add(Buffer.from('.'), 1n, 4, 1n);
+			sink.add(Buffer.from('8 bytes!'), (1n << 63n) + 5n, 8, 2n);
 			return Errno.EIO;
 		},
 	});
-	t.deepEqual(plus.send(requestWithSize(OPCODE.READDIRPLUS, 4096)), goldenBytes('reply-readdirplus'));
+	t.deepEqual(failing.send(requestWithSize(OPCODE.READDIR, 4096)), goldenBytes('reply-readdir'));
 	const tiny = setUp({readdir: () => Errno.EIO});
 	t.is(tiny.send(requestWithSize(OPCODE.READDIR, 8))?.readInt32LE(4), Errno.EIO);
 });

@@ -64,7 +64,7 @@ test('does not warn if validators are equal, a digest is unknown, or the node is
 });
 
 test('warns of a disk that is low on space', t => {
-	const space = {level: 'low', freeBytes: 100 << 20, freeInodes: null} as const;
+	const space = {level: 'low', reservedForRoot: false, freeBytes: 100 << 20, freeInodes: null} as const;
 	const {code, text} = onlyFinding({report: asObserved(doctorReport({space}))});
 	t.is(code, 'disk-low');
 	t.regex(text, /100 MiB free/);

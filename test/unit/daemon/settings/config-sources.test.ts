@@ -82,11 +82,6 @@ test('accepts every setting in the file and reports its origin', async t => {
 const wrong: ReadonlyArray<readonly [text: string, environment: NodeJS.ProcessEnv, message: RegExp]> = [
 	['write-wiat = 5', {}, /:1: unknown key 'write-wiat'; did you mean write-wait\?/],
 	['\nmountpiont = /x', {}, /:2: unknown key 'mountpiont'; did you mean mountpoint\?/],
-	[
-		'page-changes = none',
-		{},
-		/:1: the setting 'page-changes' was removed in version 0\.5: .* Delete this line/,
-	],
 	['foreground = yes', {}, /:1: unknown key 'foreground'/],
 	['config = /x', {}, /:1: unknown key 'config'/],
 	['workers = 1000', {}, /:1: workers '1000' is invalid: Expected an integer from 2 to 128/],

@@ -18,10 +18,8 @@
   ansible.builtin.command: hfs_config grant list --json
   register: hekafs_listed
   changed_when: false
-  # Exit code 2: version 0.5.0, which this run may upgrade, has no grants.
-  failed_when: hekafs_listed.rc not in [0, 2]
 
 - name: Revoke the grants of removed hosts
   ansible.builtin.command: hfs_config grant revoke {{ item }}
-  loop: "{{ (hekafs_listed.stdout | from_json).grants | map(attribute='name') | intersect(groups.hekafs_removed) if hekafs_listed.rc == 0 else [] }}"
+  loop: "{{ (hekafs_listed.stdout | from_json).grants | map(attribute='name') | intersect(groups.hekafs_removed) }}"
   changed_when: true
