@@ -10,5 +10,5 @@ install_pinned_node >&2
 PATH=${pinned_node%/*}:$PATH
 # The package has the same code caches (package.sh).
 rm -f "$root"/dist/bin/*."$(node --version)"-*.cache
-node "$root/dist/bin/code-cache.cjs" "$root"/dist/bin/hfs-{config,status}.*.bundle.js
+node "$root/dist/bin/code-cache.cjs" "$root"/dist/bin/hfs-{config,follow,status}.*.bundle.js
 exec node "$root/dist/bench/run.js" "$@"

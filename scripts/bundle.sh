@@ -8,9 +8,9 @@ out=dist/bin.new
 
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique. The large ones get a code cache.
-cached=(daemon/hekafsd cli/hfs-config cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
+cached=(daemon/hekafsd cli/hfs-config cli/hfs-follow cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
 processes=(
-	cli/hfs-follow cli/doctor/try-xattr cli/lock/lock-supervisor-process
+	cli/doctor/try-xattr cli/lock/lock-supervisor-process
 	system/subprocess/{launcher,supervisor}-process deploy/plugins/runner-process overlay/inotify/replay-process repair/brick-process
 )
 threads=(store/mirror/batch-thread gluster/blame-thread)
@@ -88,6 +88,8 @@ worker_bundle=$(basename $out/serving-thread.*.bundle.js)
 declare_build="require('node:worker_threads').setEnvironmentData('hekafs-build', '$worker_bundle');"
 echo "$declare_build" >>$out/hekafsd.js
 echo "if (require('node:worker_threads').getEnvironmentData('hekafs-build') !== '$worker_bundle') return setInterval(() => undefined, 2 ** 30);" >$out/serving-thread.js
+# The code cache would cost a follower 6 MiB for as long as it runs.
+echo "if (!process.argv.includes('--once')) return require('./$(basename $out/hfs-follow.*.bundle.js)');" >$out/hfs-follow.js
 for file in "$out"/*.bundle.js; do
 	name=${file##*/}
 	echo "require('./code-cache.cjs').run(\`\${__dirname}/$name\`);" >>"$out/${name%%.*}.js"

@@ -66,7 +66,7 @@ gather_app() {
 write_code_caches() {
 	rm "$app"/dist/bin/*.cache
 	[ "$architecture" = "$(dpkg --print-architecture)" ] || return 0
-	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/hfs-{config,status}.*.bundle.js
+	"$app/bin/node" "$app/dist/bin/code-cache.cjs" "$app"/dist/bin/hfs-{config,follow,status}.*.bundle.js
 }
 
 # Writes the changelog and the copyright file that dpkg requires.

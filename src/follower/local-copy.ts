@@ -80,6 +80,8 @@ export class LocalCopy {
 		const saved: Partial<FollowerStatus> = tree.meta.readJson(STATUS_FILE) ?? {};
 		const {contactAt = null, member = null, lastEdit = null} = saved;
 		this.#status = {release: null, isUpdating: false, contactAt, member, problem: null, lastEdit, hooks: []};
+		// After a kill just after a decision, the file still names the former release.
+		if (tree.state === undefined && saved.release != null) this.setStatus({});
 		this.#finishInterrupted();
 		this.#status.release = tree.state?.release ?? null;
 		if (tree.state !== undefined) this.#checkRelease(tree.scan());
@@ -198,7 +200,9 @@ export class LocalCopy {
 			this.revision++;
 			this.setStatus({isUpdating: true});
 		});
-		this.#removeAdded(isFull === true ? this.tree.scan().added : [], update?.repaired);
+		// A directory that has just arrived with all its files has no others. The watcher finds later additions.
+		const kept = isFull === true ? this.tree.names.filter(name => !update!.isStaged(name)) : [];
+		this.#removeAdded(this.tree.scan(kept).added, update?.repaired);
 		this.#phase = 'current';
 		this.setStatus({release, isUpdating: false, contactAt: new Date().toISOString(), problem: null});
 		if (isFull === true) this.#watcher.check(this.tree.names);

@@ -1,5 +1,5 @@
 /** Describes, syncs and removes a follower's files. Local users may own the directories, and change them at any time. */
-import {createHash} from 'node:crypto';
+import {createHash, hash} from 'node:crypto';
 import * as fs from 'node:fs';
 import {entryPath, ResolvedPath} from '../system/backing/beneath.ts';
 import {HekafsError} from '../system/errors.ts';
@@ -76,9 +76,11 @@ export const describeStats = (stats: fs.Stats, content: string): Required<LocalE
 };
 
 export const digestChunks = (chunks: Iterable<Uint8Array>): string => {
-	const hash = createHash('sha256');
-	for (const chunk of chunks) hash.update(chunk);
-	return hash.digest('base64');
+	// Creating a Hash costs more than hashing a small file.
+	if (Array.isArray(chunks) && chunks.length === 1) return hash('sha256', chunks[0], 'base64');
+	const digest = createHash('sha256');
+	for (const chunk of chunks) digest.update(chunk);
+	return digest.digest('base64');
 };
 
 function* readChunks(file: Buffer): Generator<Buffer> {

@@ -12,6 +12,7 @@ export class LocalOwners {
 	/** Whether files get the owners that they have in the cluster. Root of a user namespace can set those that it maps. */
 	readonly areCopied = isNamespaceRootWith('CAP_CHOWN');
 	readonly #isMapped = {uid: readMappedIds('uid'), gid: readMappedIds('gid')};
+	readonly #groups = process.getgroups!();
 	readonly #warned = new Set<string>();
 	readonly #log: (text: string) => void;
 
@@ -26,8 +27,7 @@ export class LocalOwners {
 	 */
 	translate(entry: PresentEntry, own: Omit<LocalState, 'content'>): Omit<LocalState, 'content'> {
 		const isSharedVolume = (own.mode & S_ISGID) !== 0;
-		const isOwnGroup =
-			!isSharedVolume && this.#isMapped.gid(entry.gid) && process.getgroups!().includes(entry.gid);
+		const isOwnGroup = !isSharedVolume && this.#isMapped.gid(entry.gid) && this.#groups.includes(entry.gid);
 		const uid = this.#translateId('uid', entry, own);
 		const gid = isOwnGroup ? entry.gid : this.#translateId('gid', entry, own);
 		const mode = gid === entry.gid || isSharedVolume ? entry.mode : removeGroupAccess(entry.mode);
@@ -41,7 +41,7 @@ export class LocalOwners {
 	/** Whether this process can give an existing directory another owner and mode. */
 	canAdjust(present: LocalOwner, wanted: LocalOwner): boolean {
 		if (this.areCopied) return this.#isMapped.uid(present.uid) && this.#isMapped.gid(present.gid);
-		return present.uid === wanted.uid && [present.gid, ...process.getgroups!()].includes(wanted.gid);
+		return present.uid === wanted.uid && [present.gid, ...this.#groups].includes(wanted.gid);
 	}
 
 	#translateId(kind: keyof LocalOwner, entry: LocalOwner, own: LocalOwner): number {

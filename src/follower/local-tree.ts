@@ -36,6 +36,8 @@ const TOLERATED_NAMES = [META_NAME, 'lost+found', '.gitignore'];
 export interface TreeUpdate {
 	/** See `StagedUpdate.repaired`. */
 	readonly repaired: readonly BytePath[];
+	/** See `StagedUpdate.isStaged`. */
+	isStaged(directory: BytePath): boolean;
 	/** See `StagedUpdate.add`. */
 	add(entry: BatchEntry, chunks: readonly Uint8Array[]): void;
 	/**
@@ -79,6 +81,8 @@ export class LocalTree implements Disposable {
 	readonly #owners: LocalOwners;
 	readonly #resources: DisposableStack;
 	#names: readonly BytePath[];
+	/** Whether the staging directory is empty and its name is synced, which spares the next update a sync. */
+	#isStagingReady = false;
 
 	/**
 	 * Creates or opens a follower's directory, and locks it. Call `finish` next.
@@ -198,28 +202,37 @@ export class LocalTree implements Disposable {
 	/** Begins an update. While `state` is undefined, it must be a full one. */
 	begin(isFull: boolean): TreeUpdate {
 		const {staging} = this.#placement;
-		removeFiles(Buffer.from(staging));
-		fs.mkdirSync(staging, 0o700);
+		let isSynced = this.#isStagingReady;
+		this.#isStagingReady = false;
+		if (!isSynced) {
+			removeFiles(Buffer.from(staging));
+			fs.mkdirSync(staging, 0o700);
+		}
 		const staged = new StagedUpdate({...this.#placement, owners: this.#owners, isFull});
 		return {
 			repaired: staged.repaired,
+			isStaged: directory => staged.isStaged(directory),
 			add: (entry, chunks) => staged.add(entry, chunks),
 			commit: async (state, onDecided) => {
 				const changes = await staged.finish();
 				if (changes.length > 0 || state.version !== this.state?.version) {
-					withFile(this.meta.path, 'r', fs.fsyncSync);
+					if (!isSynced) withFile(this.meta.path, 'r', fs.fsyncSync);
+					isSynced = true;
 					this.#manifest.decide({...state, changes});
 					if (changes.length > 0) onDecided?.();
 					this.finish();
 				}
 				if (isFull) removeLinkedTree(this.meta);
-				this.abandon();
+				// All staged entries were renamed, except the models of adjusted directories.
+				this.#isStagingReady = isSynced && !changes.some(({isAdjusted}) => isAdjusted);
+				if (!this.#isStagingReady) this.abandon();
 			},
 		};
 	}
 
 	/** Removes the staged files, unless a decided update needs them. */
 	abandon(): void {
+		this.#isStagingReady = false;
 		if (this.#manifest.unfinished === undefined) removeFiles(Buffer.from(this.#placement.staging));
 	}
 
@@ -241,6 +254,7 @@ export class LocalTree implements Disposable {
 	erase(): string[] {
 		// First, so that an interrupted erasure leaves no copy that counts as complete.
 		ignoreSystemError(() => this.#manifest.clear());
+		this.#isStagingReady = false;
 		const isGone = [
 			removeFiles(Buffer.from(this.#placement.staging)),
 			removeFiles(Buffer.from(`${this.meta.path}/hooks`)),

@@ -118,6 +118,11 @@ export class StagedUpdate {
 		this.#stage(entry, wanted, {chunks, mtimeMs, isAdjusted});
 	}
 
+	/** Whether a directory is new, and so is staged with everything below it. */
+	isStaged(directory: BytePath): boolean {
+		return this.#directories.has(directory);
+	}
+
 	/**
 	 * Completes the staged entries, and syncs them.
 	 * @returns The changes, for `Update.changes`.
@@ -191,8 +196,8 @@ export class StagedUpdate {
 		this.#changes.set(path, {path, entry, staged: parent === undefined ? name : undefined});
 	}
 
-	#needsChown({gid}: Pick<LocalState, 'gid'>): boolean {
-		return this.#options.owners.areCopied || gid !== this.#own.gid;
+	#needsChown({uid, gid}: Pick<LocalState, 'uid' | 'gid'>): boolean {
+		return uid !== this.#own.uid || gid !== this.#own.gid;
 	}
 
 	#setAttributes(name: BytePath, wanted: LocalState): LocalEntry {
@@ -200,7 +205,7 @@ export class StagedUpdate {
 	}
 
 	#setAttributesAt(fd: number, {mode, uid, gid, content}: LocalState): LocalEntry {
-		if (this.#needsChown({gid})) fs.fchownSync(fd, uid, gid);
+		if (this.#needsChown({uid, gid})) fs.fchownSync(fd, uid, gid);
 		fs.fchmodSync(fd, mode & 0o7777);
 		return describeStats(fs.fstatSync(fd), content);
 	}

@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
 import * as fc from 'fast-check';
-import {LocalEditError} from '../../../src/follower/local-files.ts';
+import {listNames, LocalEditError} from '../../../src/follower/local-files.ts';
 import {LocalTree} from '../../../src/follower/local-tree.ts';
 import {type BatchEntry} from '../../../src/store/batch/format.ts';
 import {
@@ -23,7 +23,12 @@ import {
 
 const NO_DIFFERENCES = {missing: [], changed: [], added: []};
 
-const listMeta = (directory: string): string[] => fs.readdirSync(`${directory}/.hekafs`).sort();
+/** Omits the staging directory, which stays between updates. */
+const listMeta = (directory: string): string[] =>
+	fs
+		.readdirSync(`${directory}/.hekafs`)
+		.filter(name => name !== 'staging')
+		.sort();
 
 for (const tops of [['web'], ['db', 'web']])
 	test(`a follower of ${tops.join(' and ')} has each state, and keeps the inodes of directories and unchanged files`, async t => {
@@ -52,6 +57,7 @@ for (const tops of [['web'], ['db', 'web']])
 					tree = new LocalTree(directory);
 				}
 				t.deepEqual(tree.scan(), NO_DIFFERENCES);
+				t.deepEqual(listNames(`${directory}/.hekafs/staging`), []);
 				t.deepEqual(listMeta(directory), ['manifest', 'names']);
 				before = after;
 			}
@@ -105,10 +111,48 @@ test('a follower that is killed at any step of an update restarts with one state
 		releases.push(follower.status['release']);
 		t.deepEqual(readTree(directory, ['web']), releases.at(-1) === '1' ? BEFORE : AFTER, `step ${step}`);
 		t.like(follower.status, {isUpdating: false, lastEdit: null, problem: null});
-		t.false(listMeta(directory).includes('staging'));
+		t.false(fs.existsSync(`${directory}/.hekafs/staging`));
 	}
 	t.regex(releases.join(''), /^1+2+$/);
 	t.true(mixed > 5);
+});
+
+test('a follower that is killed just after a decision names no release while its restart moves the files', async t => {
+	const body = `const {syncBuiltinESMExports} = await import('node:module');
+		const {execFileSync} = await import('node:child_process');
+		const {fdatasyncSync, renameSync} = fs;
+		await using follower = new FedFollower(scratch + '/live');
+		await follower.receive('1', SITE);
+		fs.fdatasyncSync = fd => (fdatasyncSync(fd), execFileSync('cp', ['-a', scratch + '/live', scratch + '/killed']));
+		syncBuiltinESMExports();
+		await follower.receive('2', {'web/a': 'file 644 2'}, {});
+		fs.renameSync = (from, to) => {
+			if (String(to).endsWith('/a')) console.log(JSON.parse(fs.readFileSync(scratch + '/killed/.hekafs/status.json')).release);
+			renameSync(from, to);
+		};
+		syncBuiltinESMExports();
+		await using restarted = new FedFollower(scratch + '/killed');
+		console.log(restarted.status.release);`;
+	t.like(await runWithFollower(body, {scratch: makeScratch(t), SITE}), {stdout: 'null\n2', stderr: ''});
+});
+
+test('a follower syncs the name of its staging directory once, and all else before each step that needs it', async t => {
+	const body = `const {syncBuiltinESMExports} = await import('node:module');
+		await using follower = new FedFollower(directory);
+		await follower.receive('1', SITE);
+		const name = path => String(path).replace(/.*\\//, '').replace(/.*-0$/, 'file');
+		for (const call of ['fsyncSync', 'fdatasyncSync']) fs[call] = fd => console.log(name(fs.readlinkSync('/proc/self/fd/' + fd)));
+		const {renameSync} = fs;
+		fs.renameSync = (from, to) => (name(to) === 'a' && console.log('rename'), renameSync(from, to));
+		syncBuiltinESMExports();
+		const change = async release => follower.receive(release, {'web/a': 'file 644 ' + release}, {}, release === '2' ? () => change('3') : undefined);
+		await change('2');`;
+	const {stdout, stderr} = await runWithFollower(body, {directory: makeScratch(t), SITE});
+	t.is(
+		stdout.replaceAll('\n', ' '),
+		'file staging .hekafs manifest rename web file staging manifest rename web',
+		stderr,
+	);
 });
 
 test('a follower ignores a record that a crash has torn, and its manifest does not grow with the updates', async t => {
