@@ -265,7 +265,8 @@ const commit = (client: Client, value: number): void => {
 	attempt(client, 'commit', RELEASE, value, () => {
 		const {status, signal} = spawnSync(
 			process.execPath,
-			[hfsConfigPath, 'apply', source, path.join(client.root, RELEASE), '--yes', '--json'],
+			// A wait for a follower that is failing over could end in a rollback, which the ledger cannot express.
+			[hfsConfigPath, 'apply', source, path.join(client.root, RELEASE), '--yes', '--no-wait', '--json'],
 			{env: {...process.env, TMPDIR: COMMIT_SCRATCH}, timeout: COMMIT_LIMIT_MS, killSignal: 'SIGKILL'},
 		);
 		if (status !== 0) throw Object.assign(new Error('apply failed'), {code: signal ?? `exit-${status!}`});
