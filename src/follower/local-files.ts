@@ -75,13 +75,15 @@ export const describeStats = (stats: fs.Stats, content: string): Required<LocalE
 	return {mode, uid, gid, content, ctimeMs, mtimeMs, identity: `${ino} ${size} ${mtimeMs}`};
 };
 
-export const digestChunks = (chunks: Iterable<Uint8Array>): string => {
-	// Creating a Hash costs more than hashing a small file.
-	if (Array.isArray(chunks) && chunks.length === 1) return hash('sha256', chunks[0], 'base64');
+const digestStream = (chunks: Iterable<Uint8Array>): string => {
 	const digest = createHash('sha256');
 	for (const chunk of chunks) digest.update(chunk);
 	return digest.digest('base64');
 };
+
+/** Creating a Hash costs more than hashing a small file. */
+export const digestChunks = (chunks: readonly Uint8Array[]): string =>
+	chunks.length === 1 ? hash('sha256', chunks[0]!, 'base64') : digestStream(chunks);
 
 function* readChunks(file: Buffer): Generator<Buffer> {
 	const fd = fs.openSync(file, O.RDONLY | O.NOFOLLOW | O.NONBLOCK);
@@ -123,7 +125,7 @@ export const describeFile = (file: Buffer, known?: LocalEntry): Required<LocalEn
 	const same = (known?.identity ?? found.identity) === found.identity ? known : undefined;
 	if (same?.ctimeMs === found.ctimeMs) return {...found, content: same.content};
 	// The mode of a file can deny its owner access.
-	return {...found, content: tryToRead(() => digestChunks(readChunks(file))) ?? same?.content ?? ''};
+	return {...found, content: tryToRead(() => digestStream(readChunks(file))) ?? same?.content ?? ''};
 };
 
 /** Calls `use` with a path that refers to a directory whatever happens to its name. A link is not followed. */
