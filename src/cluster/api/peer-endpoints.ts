@@ -193,7 +193,7 @@ export const PEER_ENDPOINTS = {
 		]),
 		reply: z.object({startedMs: z.number(), counter: z.number()}),
 	},
-	/** The sender's latest journal records; see `Hint`. HekaFS 0.6.0 lacks this and the next. */
+	/** The sender's latest journal records; see `Hint`. Version 0.6.0 lacks this and the next. */
 	'/v1/peer/hint': {handler: 'hints.receive', request: hintSchema, reply: hintPositionSchema},
 	'/v1/peer/counter': {
 		handler: 'hints.describe',
