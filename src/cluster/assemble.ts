@@ -172,6 +172,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		readCoverage: store.readCoverage,
 		quiescer: store.quiescer,
 		hints: store.changes.hints,
+		recall: store.recall,
 		memberQueries: createMemberQueries(report, () => discovery.reports(), dependencies.client, followers),
 		deployments: createHookReporter(
 			node.self,

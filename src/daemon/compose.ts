@@ -142,7 +142,9 @@ export class Components {
 			},
 			batches: createBatches(node, client),
 			sendQuiesce: async (peer, request, timeoutMs) =>
-				client.sendOnce(peer, '/v1/peer/quiesce', request, timeoutMs),
+				client.poll(peer, '/v1/peer/quiesce', request, timeoutMs),
+			sendRecall: async (peer, request, timeoutMs) =>
+				client.poll(peer, '/v1/peer/recall', request, timeoutMs),
 			transport: {
 				sendHint: async (peer, hint, timeoutMs) => client.poll(peer, '/v1/peer/hint', hint, timeoutMs),
 				askCounter: async (peer, position, timeoutMs) =>

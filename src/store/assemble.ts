@@ -12,6 +12,7 @@ import {type JournalOverlay} from './journal/ports.ts';
 import {compileCoverage, type MirrorCoverage} from './lease/coverage.ts';
 import {Leases, type LeasesOptions} from './lease/leases.ts';
 import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quiesce.ts';
+import {LeaseRecall, type LeaseRecallOptions} from './lease/recall.ts';
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
 import {bindWritersDirectory, type WritersBinder} from './lease/writers-directory.ts';
@@ -72,6 +73,7 @@ export interface StoreOptions
 	readonly members: KeyedMembers;
 	readonly batches: Batches;
 	readonly sendQuiesce: QuiescerOptions['send'];
+	readonly sendRecall: LeaseRecallOptions['send'];
 }
 
 /** The records and copies of the tree on one node. */
@@ -81,6 +83,7 @@ export class Store {
 	readonly history: History;
 	readonly inodeFinder: InodeFinder;
 	readonly quiescer: Quiescer;
+	readonly recall: LeaseRecall;
 	readonly snapshots: Snapshots;
 	readonly barriers: BarrierWatcher;
 	readonly transactions: Transactions;
@@ -147,12 +150,19 @@ export class Store {
 			listPeers,
 			send: options.sendQuiesce,
 		});
+		this.recall = new LeaseRecall({
+			clock: node.ports,
+			members: options.members,
+			getTable: () => this.#overlay?.leases,
+			send: options.sendRecall,
+		});
 		this.transactions = new Transactions({
 			node,
 			listPeers,
 			history: this.history,
 			journal: this.journal,
 			quiescer: this.quiescer,
+			recall: this.recall,
 			leases: () => this.leases,
 			overlay: () => this.#overlay!,
 			bindWriters: this.#bindWriters,
@@ -224,6 +234,7 @@ export class Store {
 			mount: () => node.current,
 			mirror,
 			announcements: overlay.announcements,
+			recall: this.recall,
 			recordOpenFiles: rows => overlay.recordOpenFiles(rows),
 			flushJournal: async () => journal.writePending(),
 			history,

@@ -99,6 +99,16 @@ const DEAD_WRITER = {
 	faultMs: 25_000,
 } as const;
 const STALLED_COMMIT = {atMs: 2200, node: 1, paths: ['a/1', 'b/1'], fault: 'stall', faultMs: 3000} as const;
+const HALF_PLACED = {...STALLED_COMMIT, step: 'commit:placed-one'};
+/** A write makes all nodes list the announcements, and their mirrors check for barriers. */
+const writeAt = (atMs: number, path: string): ScriptedChange => ({
+	atMs,
+	node: 0,
+	step: 'write:applied',
+	paths: [path],
+});
+/** The mirrors are still copying these files when the transaction replaces the last one. */
+const MIRRORED_WRITES = ['c/1', 'd/1', 'a/2', 'b/2', 'a/1'].map((path, i) => writeAt(2000 + 5 * i, path));
 /** The write is sent while a transaction that ignores its announcement is between the comparison and the decision. */
 const LATE_WRITE = [
 	{atMs: 2000, node: 0, step: 'write:announced', paths: ['a/1'], fault: 'stall', faultMs: 2000},
@@ -112,14 +122,23 @@ const LATE_WRITE = [
 const FOUND_BY: Record<keyof typeof STORE_BUGS, readonly [string, number | readonly ScriptedChange[]]> = {
 	'the kernel caches a file beyond the end of the lease': ['P12', 1],
 	'an announcement sets no new version': ['P12', 1],
-	'a writer withdraws before its records are in the journal': ['P12', 6],
+	'a writer withdraws before its records are in the journal': ['P12', 5],
 	'the proof does not read the journals': ['P12', 2],
 	'a node does not poll the journal of a periodic writer': ['a record is late', PERIODIC_WRITER],
 	"a dead writer's announcement is removed without a scan stamp": ['P12', [{...DEAD_WRITER, atMs: 2000}]],
 	'only a proof reads the scan stamp': ['P4', [{...DEAD_WRITER, atMs: ACTIVE_MS - 1000}]],
-	'requests do not wait at a barrier': ['P19: a read', [{...STALLED_COMMIT, step: 'commit:placed-one'}]],
+	'requests do not wait at a barrier': ['P19: a read', [HALF_PLACED]],
 	'a transaction does not wait for the announced writers': ['P19: a transaction has overwritten', LATE_WRITE],
-	'the mirror does not wait at a barrier': ['P19: a mirror', 5],
+	'the mirror does not wait at a barrier': ['P19: a mirror', 7],
+	"a writer does not wait for the other kernels' caches": ['P12', 1],
+	'a node keeps its lease when it announces a scope': ['P12', 3],
+	'a check that is under way outlasts a recall': ['P12', 7],
+	'a recall leaves the checks for barriers valid': ['P19: a read', [writeAt(2150, 'c/1'), HALF_PLACED]],
+	"a recall leaves the mirror's check for barriers valid": [
+		'P19: a mirror',
+		[...MIRRORED_WRITES, HALF_PLACED],
+	],
+	'a node that does not reply counts as recalled': ['P12', 4],
 	'a crash loses the decision': ['P19', [{...STALLED_COMMIT, step: 'commit:placed-one', fault: 'crash'}]],
 	'a new stream gets no linearizable read': [
 		'P27: a follower gets an older',

@@ -287,6 +287,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		}),
 		readCoverage: async () => Promise.resolve(undefined),
 		quiescer: {handle: refuse},
+		recall: {handle: refuse},
 		purger: {releaseCopies: async () => Promise.resolve({mirrorProblem: null, archives: []})},
 		locks: {
 			handlePeerRequest: refuse,

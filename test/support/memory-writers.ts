@@ -5,7 +5,14 @@ import {
 	createAnnouncementBuffer,
 } from '../../src/store/lease/announcement-table.ts';
 import {Announcer, IDLE_MS} from '../../src/store/lease/announcer.ts';
-import {computeLayout, type Scope, computeScope, type WritersState} from '../../src/store/lease/protocol.ts';
+import {
+	computeLayout,
+	LEASE_MS,
+	type Scope,
+	computeScope,
+	type WritersState,
+} from '../../src/store/lease/protocol.ts';
+import {type RecallCause} from '../../src/store/lease/recall.ts';
 import {type Renewal, type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
 import {sleep} from '../../src/system/util/wait.ts';
@@ -117,6 +124,7 @@ export const createMemoryWriter = (volume = new MemoryWritersVolume()) => {
 		unrecorded: new Array<AnnouncementRow>(),
 		queued: new Array<BytePath>(),
 		isJournalComplete: true,
+		recalls: new Array<RecallCause>(),
 		flushHistory: async (): Promise<boolean> => Promise.resolve(true),
 	};
 	const announcer = new Announcer({
@@ -124,6 +132,12 @@ export const createMemoryWriter = (volume = new MemoryWritersVolume()) => {
 		announcements,
 		clock,
 		writing: async write => (state.isWritable ? write(directory) : Promise.reject(new Error('failed'))),
+		recall: {
+			async wait(cause) {
+				state.recalls.push(cause);
+				await sleep(clock, LEASE_MS);
+			},
+		},
 		getLayout: () => state.layout,
 		getConnectionEpoch: () => state.connectionEpoch,
 		onAnnounced: () => undefined,

@@ -1,6 +1,6 @@
 /** Bugs that the data plane's schedules must detect. Each removes one protection from the real code. */
 import {rmSync} from 'node:fs';
-import {isBarrier, LEASE_MS} from '../../src/store/lease/protocol.ts';
+import {isBarrier, LEASE_MARGIN_MS, LEASE_MS} from '../../src/store/lease/protocol.ts';
 import {type WritersDirectory} from '../../src/store/lease/writers-directory.ts';
 import {wrap} from './planted-bugs.ts';
 import {type StoreBug} from './simulated-data-run.ts';
@@ -67,6 +67,43 @@ export const STORE_BUGS = {
 	'the mirror does not wait at a barrier': ({barriers}) => {
 		barriers.wait = async () => Promise.resolve();
 	},
+	"a writer does not wait for the other kernels' caches": ({recall}) =>
+		wrap(recall, 'handle', handle => request => ({...handle(request), remainingMs: 0})),
+	'a node keeps its lease when it announces a scope': ({recall, table}) =>
+		wrap(recall, 'wait', wait => async cause => {
+			if (cause === 'scopes') table.recall = () => ({cachedMs: 0, openingMs: 0});
+			// The node's own lease is recalled before the first `await`.
+			const waiting = wait(cause);
+			Reflect.deleteProperty(table, 'recall');
+			return waiting;
+		}),
+	'a check that is under way outlasts a recall': ({table, clock}) => {
+		let recalledMs = 0;
+		wrap(table, 'recall', recall => () => {
+			recalledMs = clock.now();
+			return recall();
+		});
+		wrap(table, 'check', check => (...args) => {
+			const endMs = table.now() + LEASE_MS - LEASE_MARGIN_MS;
+			const isRecalled = table.now() < recalledMs;
+			const lease = check(...args);
+			return isRecalled ? {...lease, source: 'lease', endMs} : lease;
+		});
+	},
+	'a recall leaves the checks for barriers valid': ({table}) => {
+		table.barriers.recall = () => undefined;
+	},
+	"a recall leaves the mirror's check for barriers valid": ({table}) => {
+		Object.defineProperty(table.barriers, 'recalledAtMs', {value: 0});
+	},
+	'a node that does not reply counts as recalled': ({recallPorts}) =>
+		wrap(
+			recallPorts,
+			'send',
+			send =>
+				async (...args) =>
+					send(...args).catch(() => ({digest: '', remainingMs: 0})),
+		),
 	'a crash loses the decision': ({mount}, volume) =>
 		wrap(mount, 'disconnect', disconnect => () => {
 			disconnect();

@@ -11,12 +11,14 @@ import {isRetryable} from '../../src/store/availability.ts';
 import {AnnouncementTable, createAnnouncementBuffer} from '../../src/store/lease/announcement-table.ts';
 import {Leases} from '../../src/store/lease/leases.ts';
 import {Quiescer} from '../../src/store/lease/quiesce.ts';
+import {LeaseRecall, type LeaseRecallOptions} from '../../src/store/lease/recall.ts';
 import {createLeaseBuffer, LeaseTable} from '../../src/store/lease/table.ts';
 import {type WritersBinder} from '../../src/store/lease/writers-directory.ts';
 import {TreeQuota} from '../../src/store/mirror/quota.ts';
 import {BarrierWatcher} from '../../src/store/transaction/barrier-watcher.ts';
 import {type TransactionOutcome, Transactions} from '../../src/store/transaction/transactions.ts';
 import {Changes} from '../../src/store/watch/changes.ts';
+import {HekafsError} from '../../src/system/errors.ts';
 import {HekafsError} from '../../src/system/errors.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
 import {type CoalescingClock} from '../../src/system/util/coalescing-clock.ts';
@@ -120,6 +122,8 @@ export class SimulatedStore {
 	readonly journal: Journal;
 	readonly leases: Leases;
 	readonly quiescer: Quiescer;
+	readonly recall: LeaseRecall;
+	readonly recallPorts: LeaseRecallOptions;
 	readonly barriers: BarrierWatcher;
 	readonly transactions: Transactions;
 	readonly changes: Changes;
@@ -187,7 +191,18 @@ export class SimulatedStore {
 				this.changes.tree.mark('', true);
 			},
 		}));
+		this.recallPorts = {
+			clock,
+			members: {listOthers: listPeers, isDown: () => false, getDigest: () => ''},
+			getTable: () => table,
+			send: async (uuid, request) => {
+				if (random.chance(0.05)) throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'the recall is lost');
+				return this.#call(uuid, async peer => Promise.resolve(peer.recall.handle(request)));
+			},
+		};
+		const recall = (this.recall = new LeaseRecall(this.recallPorts));
 		this.leases = new Leases({
+			recall,
 			node: self,
 			table,
 			gate,
@@ -211,12 +226,7 @@ export class SimulatedStore {
 			journal,
 			history,
 			listPeers,
-			send: async (uuid, request) => {
-				const peer = world.stores.get(uuid)!;
-				await sleep(peer.clock, mount.pickDelay());
-				if (!mount.isConnected || !peer.mount.isConnected) throw new Error('unreachable');
-				return peer.quiescer.handle(request).finally(async () => sleep(clock, mount.pickDelay()));
-			},
+			send: async (uuid, request) => this.#call(uuid, async peer => peer.quiescer.handle(request)),
 		});
 		this.barriers = new BarrierWatcher(
 			node,
@@ -230,6 +240,7 @@ export class SimulatedStore {
 			history,
 			journal,
 			quiescer: this.quiescer,
+			recall,
 			leases: () => this.leases,
 			overlay: () => overlay,
 			bindWriters,
@@ -331,6 +342,15 @@ export class SimulatedStore {
 		if (fate === 'repeated')
 			void Promise.allSettled([this.#send(uuid, timeoutMs, handle, random.below(2000))]);
 		return this.#send(uuid, timeoutMs, handle, fate === 'late' ? random.below(800) : 0);
+	}
+
+	/** Sends a request to another node. */
+	async #call<T>(uuid: NodeUuid, handle: (peer: SimulatedStore) => Promise<T>): Promise<T> {
+		const [{clock, mount}, peer] = [this, this.#world.stores.get(uuid)!];
+		await sleep(peer.clock, mount.pickDelay());
+		if (!mount.isConnected || !peer.mount.isConnected)
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'unreachable');
+		return handle(peer).finally(async () => sleep(clock, mount.pickDelay()));
 	}
 
 	/** As `Mirror.#check`. */

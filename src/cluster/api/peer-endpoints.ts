@@ -193,6 +193,12 @@ export const PEER_ENDPOINTS = {
 		]),
 		reply: z.object({startedMs: z.number(), counter: z.number()}),
 	},
+	/** Stops relying on earlier checks of the tree's version; see `LeaseRecall`. Version 0.6.0 lacks this. */
+	'/v1/peer/recall': {
+		handler: 'recall.handle',
+		request: z.object({isBarrier: z.boolean()}),
+		reply: z.object({digest: z.string(), remainingMs: z.number().nonnegative()}),
+	},
 	/** The sender's latest journal records; see `Hint`. Version 0.6.0 lacks this and the next. */
 	'/v1/peer/hint': {handler: 'hints.receive', request: hintSchema, reply: hintPositionSchema},
 	'/v1/peer/counter': {

@@ -27,7 +27,7 @@ export const withReadSource = (
 	mount: FilesystemOps,
 	mirror: MirrorOperations,
 	ctx: Pick<ThreadContext, 'root' | 'lease' | 'guard' | 'mirrorReplies'>,
-	counts: Pick<LeaseTable, 'countRead'>,
+	counts: Pick<LeaseTable, 'countRead' | 'noteOpen'>,
 ): FilesystemOps => {
 	const {root, lease, guard} = ctx;
 
@@ -77,8 +77,20 @@ export const withReadSource = (
 		};
 	};
 
+	/** Like `byLease`. Writers wait for a handle from the mirror to get its descriptor on the servers. */
+	const openByLease = <A extends readonly [Caller, number, ...unknown[]], T>(
+		fromMount: ReadHandler<A, T>,
+		fromMirror: ReadHandler<A, T>,
+	): ReadHandler<A, T> => {
+		const open = byLease(fromMount, fromMirror);
+		return (...args) => {
+			counts.noteOpen();
+			return open(...args);
+		};
+	};
+
 	const getattr = byLease(mount.getattr, mirror.getattr);
-	const openForReading = byLease(mount.open, mirror.open);
+	const openForReading = openByLease(mount.open, mirror.open);
 	const startListing = byLease(mount.readdir, mirror.readdir);
 	const continueListing = byQuorum(mount.readdir, mirror.readdir);
 	return {
@@ -101,7 +113,7 @@ export const withReadSource = (
 		},
 		fsync: byQuorum(mount.fsync, mirror.fsync),
 		fsyncdir: byQuorum(mount.fsyncdir, mirror.fsyncdir),
-		opendir: byLease(mount.opendir, mirror.opendir),
+		opendir: openByLease(mount.opendir, mirror.opendir),
 		readdir(caller, nodeid, fh, offset, sink) {
 			if (offset === 0n) return startListing(caller, nodeid, fh, offset, sink);
 			// A listing need not show the changes made after its start (readdir(3)), so it stays with its source.

@@ -50,11 +50,13 @@ export const withBarriers = (
 	return {
 		...ops,
 		lookup(caller, parent, name) {
+			const {barredAtMs} = barriers;
 			const before = wait(parent, name);
 			const entry =
 				ignoreUnavailable(before) || checkAccess(caller, parent) || ops.lookup(caller, parent, name);
-			// The lookup may have waited for another mount.
-			const after = before === Errno.ENOTCONN && !isErrno(entry) ? ignoreUnavailable(wait(parent, name)) : 0;
+			// The lookup may have waited for another mount, or a transaction may have begun meanwhile.
+			const mayBeLate = !isErrno(entry) && (before === Errno.ENOTCONN || barriers.barredAtMs !== barredAtMs);
+			const after = mayBeLate ? ignoreUnavailable(wait(parent, name)) || checkAccess(caller, parent) : 0;
 			if (after !== 0 && !isErrno(entry) && entry.nodeid !== 0) ops.undo({nodeid: entry.nodeid});
 			return after || entry;
 		},

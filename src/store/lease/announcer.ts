@@ -5,17 +5,17 @@ import {LRUCache} from 'lru-cache';
 import pLimit from 'p-limit';
 import {HekafsError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
-import {type Clock, sleep, pollUntil} from '../../system/util/wait.ts';
+import {type Clock, pollUntil} from '../../system/util/wait.ts';
 import {type AnnouncementTable, ANNOUNCEMENTS_MAX, type AnnouncementRow} from './announcement-table.ts';
 import {
 	ANNOUNCEMENT_STALE_MS,
 	ANNOUNCEMENT_VALID_MS,
 	formatAnnouncement,
-	LEASE_MS,
 	WHOLE_TREE,
 	type Scope,
 	parseAnnouncement,
 } from './protocol.ts';
+import {type LeaseRecall} from './recall.ts';
 import {type WritersDirectory} from './writers-directory.ts';
 
 const debug = createDebug('hekafs:lease');
@@ -46,6 +46,7 @@ export interface AnnouncerOptions {
 	 * @throws If writes are not allowed now, and the errors of `write`.
 	 */
 	readonly writing: (write: (directory: WritersDirectory) => Promise<void>) => Promise<void>;
+	readonly recall: Pick<LeaseRecall, 'wait'>;
 	/** Returns `LeaseTable.layout`. */
 	readonly getLayout: () => number;
 	/** Returns a number that changes when a brick may have lost this node's locks. */
@@ -168,7 +169,7 @@ export class Announcer {
 			this.#scheduleTick(TICK_MS);
 			throw error;
 		}
-		await this.#waitUntil(this.#options.clock.now() + LEASE_MS);
+		await this.#options.recall.wait('tree');
 	}
 
 	/**
@@ -206,15 +207,15 @@ export class Announcer {
 
 	/** The version is set last, so that a node that has read it also finds the announcements. */
 	async #create(directory: WritersDirectory, added: readonly OwnAnnouncement[]): Promise<void> {
-		const {announcements, clock, onAnnounced} = this.#options;
+		const {announcements, clock, recall, onAnnounced} = this.#options;
 		const untilMs = clock.now() + ANNOUNCEMENT_VALID_MS;
 		try {
 			for (const {name} of added) await directory.add(name);
 			await directory.setNewVersion(false);
-			const leasesEndMs = clock.now() + LEASE_MS;
-			await this.#lock(directory);
-			onAnnounced();
-			await this.#waitUntil(leasesEndMs);
+			await Promise.all([
+				this.#lock(directory).then(onAnnounced),
+				recall.wait(added.some(({scope}) => scope === WHOLE_TREE) ? 'tree' : 'scopes'),
+			]);
 			for (const each of added) each.row = announcements.open(each.scope, each.layout, untilMs);
 		} finally {
 			for (const each of added) Object.assign(each, {creation: undefined, isClosed: each.row === undefined});
@@ -232,12 +233,6 @@ export class Announcer {
 		} catch (error) {
 			debug('cannot lock: %o', error);
 		}
-	}
-
-	/** Loops because a timer can fire slightly early. */
-	async #waitUntil(endMs: number): Promise<void> {
-		const {clock} = this.#options;
-		while (clock.now() < endMs) await sleep(clock, Math.ceil(endMs - clock.now()));
 	}
 
 	/** Ticks continue until nothing is left to withdraw. */

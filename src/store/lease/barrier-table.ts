@@ -15,8 +15,9 @@ const NAMES = 6;
 const DEADLINE = 7;
 /** A version without a barrier, under which the journals have been read. */
 const FOLLOWED_VERSION = 8;
-const SCOPE_COUNT = 9;
-const SCOPES = 10;
+const RECALLED_AT = 9;
+const SCOPE_COUNT = 10;
+const SCOPES = 11;
 /** A longer list is replaced by the whole tree. */
 const SCOPES_MAX = 64;
 export const BARRIER_TABLE_SLOTS = SCOPES + SCOPES_MAX;
@@ -58,7 +59,7 @@ export class BarrierTable {
 		const [numbers, checksum] = [this.#numbers, crc32(found.join())];
 		this.#lock.run(() => {
 			if (atMs < numbers[LISTED_AT]!) return;
-			if (numbers[SCOPE_COUNT]! + scopes.length > 0) numbers[BARRED_AT] = atMs;
+			if (numbers[SCOPE_COUNT]! + scopes.length > 0) numbers[BARRED_AT] = Math.max(atMs, numbers[BARRED_AT]!);
 			if (checksum !== numbers[NAMES])
 				numbers.set(
 					[checksum, atMs + 1000 * Math.max(0, ...barriers.map(each => each.barrierSeconds!))],
@@ -70,16 +71,31 @@ export class BarrierTable {
 		});
 	}
 
-	/** Whether the table has been confirmed since this time. Only a listing shows that a barrier is gone. */
+	/** Records that a barrier has been added, which the checks that have begun until `atMs` may have missed. */
+	recall(atMs: number): void {
+		this.#lock.run(() => (this.#numbers[RECALLED_AT] = this.#numbers[BARRED_AT] = atMs));
+	}
+
+	/** The last argument of `recall`. No check from before that time may be used. */
+	get recalledAtMs(): number {
+		return this.#numbers[RECALLED_AT]!;
+	}
+
+	/**
+	 * Whether the table has been confirmed since this time, and since the last recall. Only a listing shows that a barrier
+	 * is gone.
+	 */
 	isCurrent(sinceMs: number): boolean {
 		const [numbers, versions] = [this.#numbers, this.#versions];
-		return this.#lock.run(
-			() =>
-				numbers[LISTED_AT]! >= sinceMs ||
+		return this.#lock.run(() => {
+			const fromMs = Math.max(sinceMs, numbers[RECALLED_AT]!);
+			return (
+				numbers[LISTED_AT]! >= fromMs ||
 				(numbers[SCOPE_COUNT] === 0 &&
-					numbers[READ_AT]! >= sinceMs &&
-					versions[READ_VERSION] === versions[LISTED_VERSION]),
-		);
+					numbers[READ_AT]! >= fromMs &&
+					versions[READ_VERSION] === versions[LISTED_VERSION])
+			);
+		});
 	}
 
 	/**
@@ -111,7 +127,7 @@ export class BarrierTable {
 		return this.#numbers[DEADLINE]!;
 	}
 
-	/** When the table last had a barrier; 0 if it never had. */
+	/** When a listing or a recall last showed a barrier; 0 if none has. */
 	get barredAtMs(): number {
 		return this.#numbers[BARRED_AT]!;
 	}

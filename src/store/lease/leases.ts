@@ -57,7 +57,10 @@ export interface AnnouncedWriter {
 /** Dependencies of `Leases`. */
 export interface LeasesOptions
 	extends
-		Pick<AnnouncerOptions, 'node' | 'announcements' | 'recordOpenFiles' | 'flushJournal' | 'history'>,
+		Pick<
+			AnnouncerOptions,
+			'node' | 'announcements' | 'recall' | 'recordOpenFiles' | 'flushJournal' | 'history'
+		>,
 		Pick<MirrorProofOptions, 'mirror' | 'readJournals'> {
 	readonly table: LeaseTable;
 	readonly gate: Gate;

@@ -15,8 +15,8 @@ export const WRITERS_NAME = 'writers';
 export const SCOPES_NAME = 'scopes';
 
 /**
- * How long a lease lasts, from the start of the check that granted it. A writer waits this long after announcing
- * itself, so the value is both the delay of a burst's first change and the interval of a busy reader's checks.
+ * How long a lease lasts, from the start of the check that granted it. A writer waits up to this long after announcing
+ * itself, so the value is both the longest delay of a burst's first change and the interval of a busy reader's checks.
  */
 export const LEASE_MS = 30;
 /**
@@ -25,7 +25,7 @@ export const LEASE_MS = 30;
  */
 export const LEASE_MARGIN_MS = 10;
 
-/** How long a node relies on a check that has found no barrier. A transaction waits this long after adding its own. */
+/** How long a node relies on a check that has found no barrier, unless a transaction recalls it. */
 export const BARRIER_CHECK_MS = 250;
 
 /** How long a writer relies on an announcement, from the start of its creation or of its last renewal. */

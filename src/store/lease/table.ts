@@ -46,7 +46,11 @@ const LAYOUT = 6;
 const PERIOD = 7;
 const STAMP_REQUESTS = 8;
 const DIRECTORY_CHANGES = 9;
-const READ_COUNTS = 10;
+const RECALLED_AT = 10;
+/** The start of the last check that has given a request a lease. */
+const LEASED_AT = 11;
+const OPENED_AT = 12;
+const READ_COUNTS = 13;
 /** Each list of scopes starts with its length. A longer list is replaced by the whole tree. */
 const SCOPES_MAX = 255;
 const FOREIGN = READ_COUNTS + READ_SOURCES.length;
@@ -160,13 +164,34 @@ export class LeaseTable {
 	}
 
 	#toLease({startMs, version}: LeaseCheck, scope: Scope, layout: number): Lease {
-		if (!this.#isCovered(version)) return NO_LEASE;
+		if (!this.#isCovered(version) || startMs < this.#numbers[RECALLED_AT]!) return NO_LEASE;
+		this.#numbers[LEASED_AT] = Math.max(startMs, this.#numbers[LEASED_AT]!);
 		const source = this.#includes(OUTDATED, scope, layout) ? 'lease' : 'mirror';
 		return {
 			source,
 			endMs: startMs + USABLE_MS,
 			period: this.#numbers[DIRECTORY_CHANGES] === 0 ? this.#numbers[PERIOD]! : 0,
 		};
+	}
+
+	/** Call before the lease is acquired for a request that may open a file or a directory from the mirror. */
+	noteOpen(): void {
+		this.#lock.run(() => (this.#numbers[OPENED_AT] = this.now()));
+	}
+
+	/**
+	 * Grants no further lease from the checks that have begun so far.
+	 * @returns For how long the kernel may cache under the earlier leases, and for how long the files that were opened
+	 *   from the mirror may lack a descriptor on the servers. Negative if that has ended.
+	 */
+	recall(): {readonly cachedMs: number; readonly openingMs: number} {
+		return this.#lock.run(() => {
+			const nowMs = (this.#numbers[RECALLED_AT] = this.now());
+			return {
+				cachedMs: this.#numbers[LEASED_AT]! + LEASE_MS - nowMs,
+				openingMs: this.#numbers[OPENED_AT]! + LEASE_MS - nowMs,
+			};
+		});
 	}
 
 	/** Whether a request must know its scope, because the coverage has exceptions. Only a hint. */

@@ -44,10 +44,11 @@ export class BarrierWatcher {
 	 * received the journal records of each transaction that an earlier read can have seen.
 	 */
 	async isBarred(paths: ReadonlyArray<BytePath | undefined> = [undefined]): Promise<boolean> {
-		const sinceMs = this.#getTable().now() - BARRIER_CHECK_MS;
+		const {barriers, now} = this.#getTable();
+		const sinceMs = Math.max(now() - BARRIER_CHECK_MS, barriers.recalledAtMs);
 		// A client that has waited at a barrier finds its end first.
 		const isOutdated = (): boolean =>
-			this.#last.atMs < sinceMs || this.#last.scopes.length > this.#getTable().barriers.scopes.length;
+			this.#last.atMs < sinceMs || this.#last.scopes.length > barriers.scopes.length;
 		await this.#lock(async () => (isOutdated() ? this.#check() : undefined));
 		return paths
 			.flatMap(path => (path === undefined ? [WHOLE_TREE] : listScopesOfPath(path)))

@@ -1,7 +1,7 @@
 /** Adds and removes the barriers of transactions, and waits for the writers that precede them (ADR-0096). */
 import assert from 'node:assert/strict';
 import {HekafsError} from '../../system/errors.ts';
-import {pollUntil, sleep} from '../../system/util/wait.ts';
+import {pollUntil} from '../../system/util/wait.ts';
 import {Leases} from '../lease/leases.ts';
 import {
 	ANNOUNCEMENT_STALE_MS,
@@ -10,14 +10,13 @@ import {
 	overlapsScope,
 	getEffectiveScope,
 	computeLayout,
-	BARRIER_CHECK_MS,
-	LEASE_MARGIN_MS,
 	formatAnnouncement,
 	WHOLE_TREE,
 	listScopesOfPath,
 	isBarrier,
 } from '../lease/protocol.ts';
 import {Quiescer} from '../lease/quiesce.ts';
+import {type LeaseRecall} from '../lease/recall.ts';
 import {type WritersBinder, type WritersDirectory} from '../lease/writers-directory.ts';
 import {SEARCH_MS, TAKEOVER_MS} from './directory.ts';
 import {type TransactionRequest} from './manifest.ts';
@@ -46,6 +45,7 @@ export interface BarriersOptions {
 	readonly node: TransactionNode;
 	readonly history: {readonly clock: {now(): number}};
 	readonly quiescer: Pick<Quiescer, 'ask'>;
+	readonly recall: Pick<LeaseRecall, 'wait'>;
 	readonly leases: () => Pick<Leases, 'readBasis'> | undefined;
 	readonly bindWriters: WritersBinder;
 }
@@ -76,7 +76,7 @@ export class Barriers {
 	 * @throws HekafsError HEKAFS_BUSY if a writer or another transaction does not end; the signal's reason.
 	 */
 	async add(id: string, {changes, expected}: TransactionRequest, signal: AbortSignal): Promise<void> {
-		const {node, history} = this.#options;
+		const {node, history, recall} = this.#options;
 		const all = new Set(changes.flatMap(({path}) => (path === '' ? [WHOLE_TREE] : listScopesOfPath(path))));
 		const scopes = all.size > SCOPES_MAX || all.has(WHOLE_TREE) ? [WHOLE_TREE] : [...all];
 		const barrierSeconds = WAIT_SECONDS + Math.ceil((changes.length + expected.length) / 10);
@@ -95,7 +95,7 @@ export class Barriers {
 				for (const scope of scopes) await directory.add(formatAnnouncement({...barrier, scope}));
 				await directory.setNewVersion(false);
 			});
-			await sleep(node.ports, BARRIER_CHECK_MS + LEASE_MARGIN_MS);
+			await recall.wait('barrier');
 			others = await this.#listOverlapping(id, scopes);
 			// Of two transactions that wait for each other, the one with the higher ID starts again.
 			if (others.every(name => (getTransactionId(name) ?? id) >= id)) break;

@@ -41,6 +41,8 @@ const build = (
 ) => {
 	const calls: string[] = [];
 	const counted: ReadSource[] = [];
+	/** The number of earlier calls at each `noteOpen`. */
+	const opens: number[] = [];
 	const root = new CurrentRoot(createRootBuffer());
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	const mount = createRecordingOps(calls, 'mount', () => mountResult(root));
@@ -51,8 +53,12 @@ const build = (
 	return {
 		calls,
 		root,
-		ops: withReadSource(mount, mirror, ctx, {countRead: each => void counted.push(each)}),
+		ops: withReadSource(mount, mirror, ctx, {
+			countRead: each => void counted.push(each),
+			noteOpen: () => void opens.push(calls.length),
+		}),
 		counted,
+		opens,
 	};
 };
 
@@ -67,6 +73,14 @@ test('sends reads to the mount or the mirror, whichever is current', t => {
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	t.is(ops.read(caller, NODEID, 1, 0n, Buffer.alloc(1)), 5);
 	t.deepEqual(calls, ['mount read', 'mirror read', 'mirror lookup', 'mount read']);
+});
+
+test('notes each open before the mirror can serve it', t => {
+	const {ops, opens} = build(() => 0, 'mirror', 0);
+	ops.open(caller, NODEID, O.WRONLY, false);
+	ops.open(caller, NODEID, O.RDONLY, false);
+	ops.opendir(caller, NODEID, O.RDONLY);
+	t.deepEqual(opens, [1, 2]);
 });
 
 test('retries a read on the mirror if it becomes current meanwhile', t => {

@@ -1,6 +1,7 @@
 /** The access check of a lookup that may have waited for a transaction. */
 import {spawn} from 'node:child_process';
 import test from 'ava';
+import {RETRY_LATER} from '../../../src/fuse/filesystem.ts';
 import {withBarriers} from '../../../src/overlay/stages/wait-at-barriers.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
@@ -30,4 +31,18 @@ test('a directory that a transaction has narrowed exposes no new file', t => {
 	t.deepEqual(listAllowedModes(OTHER, OTHER), [0o701]);
 	t.deepEqual(listAllowedModes(OTHER, GROUP), [0o750]);
 	for (const uid of [OWNER, 0]) t.deepEqual(listAllowedModes(uid, OTHER), [0o700, 0o750, 0o701]);
+});
+
+test('a lookup that a transaction has overtaken waits at its barrier', t => {
+	const barriers = {barredAtMs: 0};
+	const checkBarrier = (): 0 | Errno => (barriers.barredAtMs === 0 ? 0 : Errno.EAGAIN);
+	// Cast: the stage uses only these members.
+	const context = {lease: {checkBarrier}, guard: {memoryOnly: false}} as never;
+	const {ops} = recordingOps();
+	const lookup: typeof ops.lookup = (...args) => {
+		barriers.barredAtMs = monotonicMs();
+		return ops.lookup(...args);
+	};
+	const caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
+	t.is(withBarriers({...ops, lookup}, context, barriers).lookup(caller, 2, cstring('key')), RETRY_LATER);
 });

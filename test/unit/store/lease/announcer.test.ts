@@ -18,7 +18,7 @@ import {createMemoryWriter, LONG_MS, scopeOf, MemoryWriters} from '../../../supp
 const ANNOUNCE = ['add', 'version', 'lock'];
 const fail = async (): Promise<never> => Promise.reject(new Error('failed'));
 
-test('waits a full lease after the version has been set, once for concurrent writers', async t => {
+test('waits for the recall after the version has been set, once for concurrent writers', async t => {
 	const {volume, clock, directory, state, announcer, covers} = createMemoryWriter();
 	const announce = async (): Promise<void> => announcer.announce(directory, [scopeOf('d')], state.layout);
 	directory.once.set('version', async () => sleep(clock, 100));
@@ -33,6 +33,14 @@ test('waits a full lease after the version has been set, once for concurrent wri
 		[...volume.names.keys(), 'other'].map(name => announcer.owns(name)),
 		[true, false],
 	);
+});
+
+test("includes this node's kernel in the recall unless single scopes are announced", async t => {
+	const {clock, state, announcer, change} = createMemoryWriter();
+	await change();
+	await change(WHOLE_TREE);
+	await clock.settled(announcer.invalidate(), LONG_MS);
+	t.deepEqual(state.recalls, ['scopes', 'tree', 'tree']);
 });
 
 for (const steps of [['flush'], ['flush', 'scan']])

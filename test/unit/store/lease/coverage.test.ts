@@ -35,6 +35,7 @@ test('a coverage omits announced scopes and journaled paths, and everything afte
 		mount: () => ({generation: 1, backingFor: () => backing}),
 		mirror: {setBasis: () => undefined, catchUp: () => () => true, listOutdatedPaths: () => unapplied},
 		announcements: reader.announcements,
+		recall: {wait: async () => Promise.resolve()},
 		recordOpenFiles: () => [],
 		flushJournal: async () => Promise.resolve(true),
 		history: {clock, flush: async () => Promise.resolve(true)},
