@@ -15,7 +15,7 @@ import {type HoldingOverlay, Quiescer, type QuiescerOptions} from './lease/quies
 import {LeaseRecall, type LeaseRecallOptions} from './lease/recall.ts';
 import {Snapshots} from './lease/snapshots.ts';
 import {LeaseTable} from './lease/table.ts';
-import {bindWritersDirectory, type WritersBinder} from './lease/writers-directory.ts';
+import {createWritersBinder} from './lease/writers-directory.ts';
 import {type KeyedMembers} from './members.ts';
 import {type Batches} from './mirror/batches.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
@@ -95,12 +95,10 @@ export class Store {
 	leases: Leases | undefined;
 	readonly #options: StoreOptions;
 	#overlay: StoreOverlay | undefined;
-	readonly #bindWriters: WritersBinder = backing =>
-		bindWritersDirectory(
-			backing,
-			() => this.#overlay?.leases.trackStampRequest(),
-			() => this.#options.node.ports.gate.isHealed,
-		);
+	readonly #bindWriters = createWritersBinder(
+		() => this.#overlay?.leases.trackStampRequest(),
+		() => this.#options.node.ports.gate.isHealed,
+	);
 
 	/** @throws As the constructor of `JournalCounter`. */
 	constructor(options: StoreOptions) {

@@ -86,7 +86,6 @@ export class Leases {
 	readonly #announcer: Announcer;
 	readonly #proof: MirrorProof;
 	readonly #stale: StaleAnnouncements;
-	readonly #directories = new WeakMap<Backing, WritersDirectory>();
 	/** The scopes for which a proof has been requested since the last one began. */
 	readonly #wanted = new Set<Scope>();
 	readonly #proofTask: Task;
@@ -333,9 +332,6 @@ export class Leases {
 		const mount = this.#options.mount();
 		if (mount === undefined || mount.generation !== generation)
 			throw new HekafsError('HEKAFS_MOUNT_LOST', 'cannot reach the config servers');
-		const backing = mount.backingFor('lease');
-		const directory = this.#directories.get(backing) ?? this.#options.bindWriters(backing);
-		this.#directories.set(backing, directory);
-		return directory;
+		return this.#options.bindWriters(mount.backingFor('lease'));
 	}
 }

@@ -69,7 +69,7 @@ export interface WritersDirectory {
 	isLocked(byte: number): Promise<boolean>;
 }
 
-/** `bindWritersDirectory`, with the node's `track`. */
+/** `bindWritersDirectory`, with the node's `track`. Returns the same object for the same argument. */
 export type WritersBinder = (backing: Backing) => WritersDirectory;
 
 /**
@@ -178,4 +178,13 @@ export const bindWritersDirectory = (
 				return result === Errno.EAGAIN || (result !== null && orThrow(result, 'lock') < 0);
 			}),
 	};
+};
+
+/** Creates a `WritersBinder`. The parameters are those of `bindWritersDirectory`. */
+export const createWritersBinder = (
+	track: Parameters<typeof bindWritersDirectory>[1],
+	isHealed: () => boolean,
+): WritersBinder => {
+	const bound = new WeakMap<Backing, WritersDirectory>();
+	return backing => bound.getOrInsertComputed(backing, () => bindWritersDirectory(backing, track, isHealed));
 };

@@ -1,6 +1,5 @@
 /** Keeps the mirror, the history and the hooks, which read the private mount, from using a part of a transaction. */
 import pLimit from 'p-limit';
-import {type Backing} from '../../system/backing/backing.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {sleep} from '../../system/util/wait.ts';
@@ -13,8 +12,11 @@ import {
 	overlapsScope,
 } from '../lease/protocol.ts';
 import {LeaseTable} from '../lease/table.ts';
-import {type WritersBinder, type WritersDirectory} from '../lease/writers-directory.ts';
+import {type WritersBinder} from '../lease/writers-directory.ts';
 import {type TransactionNode} from './volume.ts';
+
+/** A wait repeats its check after this fraction of the time that it has lasted, since most transactions are short. */
+const RECHECK = {fraction: 1 / 4, minMs: 10};
 
 /** Call a method after a read, and before its result is used. The methods throw as `Backing.call`. */
 export class BarrierWatcher {
@@ -23,7 +25,6 @@ export class BarrierWatcher {
 	readonly #bindWriters: WritersBinder;
 	readonly #readJournals: () => Promise<void>;
 	readonly #lock = pLimit(1);
-	readonly #directories = new WeakMap<Backing, WritersDirectory>();
 	#last: {readonly atMs: number; readonly scopes: readonly Scope[]} = {atMs: -Infinity, scopes: []};
 
 	/** @param readJournals Delivers the new records of all nodes. */
@@ -42,10 +43,14 @@ export class BarrierWatcher {
 	/**
 	 * Whether a transaction may be changing one of the paths, where undefined is any path. If not, this node has
 	 * received the journal records of each transaction that an earlier read can have seen.
+	 * @param maxAgeMs How old a check may be. Values above the default have no effect.
 	 */
-	async isBarred(paths: ReadonlyArray<BytePath | undefined> = [undefined]): Promise<boolean> {
+	async isBarred(
+		paths: ReadonlyArray<BytePath | undefined> = [undefined],
+		maxAgeMs = BARRIER_CHECK_MS,
+	): Promise<boolean> {
 		const {barriers, now} = this.#getTable();
-		const sinceMs = Math.max(now() - BARRIER_CHECK_MS, barriers.recalledAtMs);
+		const sinceMs = Math.max(now() - Math.min(maxAgeMs, BARRIER_CHECK_MS), barriers.recalledAtMs);
 		// A client that has waited at a barrier finds its end first.
 		const isOutdated = (): boolean =>
 			this.#last.atMs < sinceMs || this.#last.scopes.length > barriers.scopes.length;
@@ -60,11 +65,13 @@ export class BarrierWatcher {
 	 * @throws HekafsError HEKAFS_TIMEOUT if the transaction is stuck.
 	 */
 	async wait(path?: BytePath): Promise<void> {
-		while (await this.isBarred([path])) {
-			const {barriers, now} = this.#getTable();
+		const {barriers, now} = this.#getTable();
+		const startMs = now();
+		for (let maxAgeMs = BARRIER_CHECK_MS; await this.isBarred([path], maxAgeMs);) {
 			if (now() > barriers.deadlineMs)
 				throw new HekafsError('HEKAFS_TIMEOUT', 'a transaction has not completed');
-			await sleep(this.#node.ports, BARRIER_CHECK_MS / 16);
+			await sleep(this.#node.ports, RECHECK.minMs);
+			maxAgeMs = Math.max(RECHECK.minMs, (now() - startMs) * RECHECK.fraction);
 		}
 	}
 
@@ -72,8 +79,7 @@ export class BarrierWatcher {
 		const {barriers, now} = this.#getTable();
 		const [atMs, backing] = [now(), this.#node.current?.backingFor('barrier')];
 		if (backing === undefined) throw new HekafsError('HEKAFS_MOUNT_LOST', 'nothing is mounted');
-		const directory = this.#directories.get(backing) ?? this.#bindWriters(backing);
-		this.#directories.set(backing, directory);
+		const directory = this.#bindWriters(backing);
 		let {scopes} = barriers;
 		try {
 			const state = await directory.readState();

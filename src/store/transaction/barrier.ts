@@ -116,9 +116,9 @@ export class Barriers {
 
 	async #listOverlapping(id: string, scopes: readonly Scope[]): Promise<readonly string[]> {
 		return this.#use(async directory => {
-			const state = await directory.readState();
 			const names = (await directory.list()).filter(name => getTransactionId(name) !== id);
-			if (names.length === 0 || state === undefined) return names;
+			const state = names.length === 0 ? undefined : await directory.readState();
+			if (state === undefined) return names;
 			const layout = computeLayout(await directory.readMoveStamp(), state.scanStamp);
 			return names.filter(name => overlapsScope(scopes, getEffectiveScope(name, layout)));
 		});

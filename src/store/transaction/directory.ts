@@ -2,6 +2,7 @@
 import {randomUUID} from 'node:crypto';
 import {link, mkdir, readFile, rmdir, unlink, utimes} from 'node:fs/promises';
 import {
+	nullOnError,
 	orNull,
 	succeedsUnless,
 	close,
@@ -44,6 +45,15 @@ export type TransactionDecision = TransactionManifest | 'abort';
 const provideAbortFile = async (files: number): Promise<void> =>
 	close(await openExistingOrNew(String(buildFdPath(files, ABORT)), O.RDONLY, 0o600));
 
+/** Creates a transaction's directories in one descent. Returns false if another node has removed one of them. */
+const createNew = async (parent: number, [name, ...below]: readonly BytePath[]): Promise<boolean> => {
+	await mkdir(buildFdPath(parent, name!), {mode: 0o700});
+	if (below.length > 0)
+		return (await withDirectory(parent, name!, async fd => createNew(fd, below))) === true;
+	await provideAbortFile(parent);
+	return true;
+};
+
 /** Any number of nodes may call these methods concurrently, and repeat them. They throw as `Backing.call`. */
 export class TransactionDirectory {
 	readonly id: string;
@@ -59,7 +69,16 @@ export class TransactionDirectory {
 		this.files = joinPath(this.path, FILES);
 	}
 
+	/** The ID is new, so the first attempt need not check whether some servers have a name (GLUSTER.md G27). */
 	async create(): Promise<void> {
+		let attempts = 0;
+		const isCreated = await this.volume.inDirectory(
+			TRANSACTIONS,
+			async fd =>
+				attempts++ === 0 &&
+				(await nullOnError(['ENOENT', 'EEXIST'], createNew(fd, [getBaseName(this.path), FILES, REMOVED]))),
+		);
+		if (isCreated === true) return;
 		const removed = joinPath(this.files, REMOVED);
 		for (const path of [...listAncestors(removed), removed])
 			await this.volume.inDirectory(getParentPath(path), async fd => {
@@ -120,6 +139,11 @@ export class TransactionDirectory {
 			await this.volume.forEach('', level, getParentPath, async (path, fd) =>
 				orNull(rmdir(buildFdPath(fd, getBaseName(path)))),
 			);
+	}
+
+	/** Like `removeTree`, for a directory that is known to be empty. */
+	async removeEmpty(path: BytePath): Promise<void> {
+		await this.#removeName(path, rmdir);
 	}
 
 	/** Removes all entries of some directories except their subdirectories, and returns those. */

@@ -108,7 +108,8 @@ export const rollForward = async (
 	const steps = Map.groupBy(listCommitSteps(manifest), isAdjustment);
 	const renames = steps.get(false) ?? [];
 	const locate = ({path}: CommitEntry): BytePath => getParentPath(path);
-	await volume.forEach(removed, renames.filter(needsRemoval), locate, removeEntry);
+	const removals = renames.filter(needsRemoval);
+	await volume.forEach(removed, removals, locate, removeEntry);
 	await atStep?.('commit:removed');
 	const unplaced = new Set(renames.filter(({after}) => after !== null));
 	const place = async (entries: readonly CommitEntry[]): Promise<boolean> =>
@@ -129,7 +130,8 @@ export const rollForward = async (
 		async (entry, fd) => adjustEntry(entry, fd, manifest.times === 'all'),
 	);
 	// Otherwise a process could still create files in a removed working directory.
-	await transaction.removeTree(removed).catch((error: unknown) => {
+	const cleanup = removals.length > 0 ? transaction.removeTree(removed) : transaction.removeEmpty(removed);
+	await cleanup.catch((error: unknown) => {
 		// An entry that cannot be deleted must not block the readers.
 		if (isRetryable(error)) throw error;
 	});

@@ -54,7 +54,7 @@ export const open = async (path: string | Buffer, flags: number, mode = 0): Prom
 export const close = async (fd: number): Promise<void> => void orThrow(await pooled.close(fd), 'close');
 
 /** Resolves to the result of `call`, or to null if it fails with one of `codes`. */
-const nullOnError = async <T>(codes: readonly string[], call: Promise<T>): Promise<T | null> =>
+export const nullOnError = async <T>(codes: readonly string[], call: Promise<T>): Promise<T | null> =>
 	call.catch((error: unknown) => {
 		if (hasErrorCode(error, ...codes)) return null;
 		throw error;
