@@ -24,6 +24,7 @@ import {
 	createRestartRow,
 	deployFiles,
 } from './deploy-rows.ts';
+import {HOOK_ROWS} from './hook-rows.ts';
 import {readAnonymousMib, readCpuMs, readRssMib} from './process-stats.ts';
 
 const LIGHT_READS = 4;
@@ -300,6 +301,7 @@ export const listRowGroups = (
 		[{files: 1, hasOwnDisks: true}, [DISK_ROW]],
 		[{files: 1, clients}, [createNewFilesRow(newFiles), createDeployedRow(files), createMirroredRow(files)]],
 		[{files: 1, clients}, [createLargeDeploymentRow(manyFiles), createRestartRow(manyFiles)]],
+		[{files: 1}, HOOK_ROWS],
 		[{files: treeFiles, fillsBricks: true}, [createChangedFilesRow(treeFiles)]],
 		[{files: manyFiles, fillsBricks: true}, [createLightRow('light-many', manyFiles)]],
 	];
