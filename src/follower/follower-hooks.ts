@@ -1,8 +1,9 @@
 /** Runs hooks on a follower's files, with the code of the members. */
 import {isDeepStrictEqual} from 'node:util';
 import {type FolderWatch, watchPluginFolder} from '../delivery/folder-watcher.ts';
-import {type HookResultsReply, HookService, type HookServiceOptions} from '../delivery/hooks/hook-service.ts';
+import {HookService, type HookServiceOptions} from '../delivery/hooks/hook-service.ts';
 import {type TurnPeers} from '../delivery/rollout/hook-turn.ts';
+import {type HookResultsReply} from '../delivery/rollout/protocol.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {DirectoryReader, type TreeAccess} from '../store/tree/reader.ts';
 import {type TreeSource} from '../store/watch/source.ts';
@@ -118,6 +119,11 @@ export class FollowerHooks {
 			})),
 			...usable.map(({name, status: {state}}) => ({name, state})),
 		].slice(0, 64);
+	}
+
+	/** Call when the view shows the files of a deployment. */
+	onDeployment(): void {
+		this.#service.onDeployment();
 	}
 
 	/** Call with the paths whose local edits were reverted. */

@@ -1,5 +1,5 @@
 /** Keeps a directory equal to the directories of a grant, through whichever member serves it. */
-import {type HookResultsReply} from '../delivery/hooks/hook-service.ts';
+import {type HookResultsReply} from '../delivery/rollout/protocol.ts';
 import {type RelayedTurns, type TurnPeers} from '../delivery/rollout/hook-turn.ts';
 import {decodeItems} from '../store/batch/format.ts';
 import {describeErrorInline, getErrorCode, HekafsError} from '../system/errors.ts';
@@ -272,7 +272,7 @@ export class Follower {
 		try {
 			signal.throwIfAborted();
 			let previous: string | undefined;
-			for await (const {release, questions = []} of copy.receive(
+			for await (const {release, isDeployment, questions = []} of copy.receive(
 				decodeItems(readChunks(), BATCH_LIMITS),
 				grant.read,
 			)) {
@@ -291,6 +291,7 @@ export class Follower {
 				if (this.#view?.revision !== copy.revision) {
 					this.#view = {revision: copy.revision};
 					this.#mountChanged.emit();
+					if (isDeployment === true) this.#hooks?.onDeployment();
 				}
 				for (const question of questions) this.#accept(question);
 			}

@@ -4,7 +4,7 @@ import {LRUCache} from 'lru-cache';
 import {type FollowerQuestion, type ListedFollower} from '../rollout/protocol.ts';
 import {COMMITS_MAX} from '../rollout/commit-results.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {type Commit, type CommitSource, type TreeSource} from '../../store/watch/source.ts';
+import {type Commit, type CommitSource, mergeChanges, type TreeSource} from '../../store/watch/source.ts';
 import {HekafsError, DisclosedError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath, findCommonAncestor, isWithin} from '../../system/util/byte-path.ts';
@@ -94,7 +94,7 @@ export class FollowerHub {
 	readonly #feeds = new Map<string, {readonly feed: Feed; readonly streams: Set<Stream>; usedMs: number}>();
 	readonly #followers = new Map<NodeUuid, KnownFollower>();
 	/** The changed paths, by transaction. */
-	readonly #transactions = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
+	readonly #transactions = new LRUCache<string, Map<BytePath, boolean>>({max: COMMITS_MAX});
 	/** By question: the wait for the commits, and the path that concerns each grant. */
 	readonly #questions = new LRUCache<
 		string,
@@ -249,9 +249,7 @@ export class FollowerHub {
 
 	#addCommit({id, paths}: Commit): void {
 		if (this.#options.listGrants().length === 0) return;
-		const known = this.#transactions.get(id) ?? new Set<BytePath>();
-		for (const path of paths) known.add(path);
-		this.#transactions.set(id, known);
+		this.#transactions.set(id, mergeChanges(this.#transactions.get(id), paths));
 	}
 
 	#listOfGrant({id}: FollowedGrant): KnownFollower[] {
@@ -329,7 +327,8 @@ export class FollowerHub {
 		directories: readonly BytePath[],
 	): BytePath | undefined {
 		const changed = kind === 'transaction' ? this.#transactions.get(id) : undefined;
-		const paths = intersectPaths([...(changed ?? [path])], directories);
+		const relevant = [...(changed ?? [[path, true] as const])].flatMap(([each, isDeep]) => isDeep || directories.some(directory => isWithin(each, directory)) ? [each] : []);
+		const paths = intersectPaths(relevant, directories);
 		return paths.length === 0 ? undefined : findCommonAncestor(paths);
 	}
 

@@ -1,6 +1,9 @@
 /**
  * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
  * next run, and failed runs are retried. Performs no I/O of its own.
+ *
+ * The delay only lets a writer finish. A deployment is complete when it commits, so a run is due at once if deployments
+ * account for all of its paths.
  */
 import {createHash} from 'node:crypto';
 import {type BytePath, pathToBytes} from '../../system/util/byte-path.ts';
@@ -55,6 +58,8 @@ export const identifyRelease = (stamps: FileStamps): string => {
 
 /** After this many consecutive failures, a hook runs again only after a change. */
 export const MAX_HOOK_ATTEMPTS = 4;
+/** The due time of a run that has no delay. */
+const AT_ONCE = -Infinity;
 const BACKOFF_MS = [1000, 4000, 16_000].map(scalePolicyDelay);
 
 type HookState = 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
@@ -82,6 +87,10 @@ export class HookSchedule {
 	readonly #suspect = new Set<BytePath>();
 	/** The paths that transactions have changed since the last run began. */
 	readonly #committed = new Set<BytePath>();
+	/** Those of `#committed` whose run is still to come; `all` if they are not known. */
+	#deployed: Set<BytePath> | 'all' = new Set();
+	/** Whether the last run had no delay. */
+	#wasUrgent = false;
 	/** Whether a scan has followed the last run, or the restart. */
 	#isChecked = true;
 	/** Whether the last run had the same content as its predecessor. */
@@ -130,6 +139,12 @@ export class HookSchedule {
 		return !this.#running && !this.#isChecked;
 	}
 
+	/** Whether the next scan starts or checks a run that has no delay. A command usually waits for such a run. */
+	get isUrgent(): boolean {
+		const isAtOnce = this.#changedDueMs === AT_ONCE || this.#deployed === 'all';
+		return !this.#running && (isAtOnce || (this.needsCheck && this.#wasUrgent));
+	}
+
 	get isFailing(): boolean {
 		return this.#failures >= MAX_HOOK_ATTEMPTS;
 	}
@@ -149,8 +164,15 @@ export class HookSchedule {
 
 	/** Call before `recordScan`, once for each transaction. No scan need see the state between two of them. */
 	recordCommit(paths: readonly BytePath[]): void {
-		for (const path of new Set(paths))
+		for (const path of new Set(paths)) {
 			(this.#committed.has(path) ? this.#suspect : this.#committed).add(path);
+			if (this.#deployed !== 'all') this.#deployed.add(path);
+		}
+	}
+
+	/** Call before `recordScan` if a deployment has led to the files, but its paths are not known. */
+	recordDeployment(): void {
+		this.#deployed = 'all';
 	}
 
 	/** Call before `recordScan`, with the paths that have had content that no scan has seen. */
@@ -186,6 +208,10 @@ export class HookSchedule {
 		if (changed !== this.#changed)
 			this.#changedDueMs = changed ? nowMs + this.delayMs : Number.POSITIVE_INFINITY;
 		this.#changed = changed;
+		const deployed = this.#deployed;
+		const isDeployed = (path: BytePath): boolean => deployed === 'all' || deployed.has(path);
+		if (changed && [...differing, ...this.#suspect].every(isDeployed)) this.#changedDueMs = AT_ONCE;
+		if (!changed) this.#deployed = new Set();
 	}
 
 	/**
@@ -196,14 +222,14 @@ export class HookSchedule {
 	resume(unconfirmed: readonly BytePath[]): void {
 		this.#isChecked = false;
 		for (const path of unconfirmed) this.#suspect.add(path);
-		if (unconfirmed.length > 0) [this.#changed, this.#changedDueMs] = [true, -Infinity];
+		if (unconfirmed.length > 0) [this.#changed, this.#changedDueMs] = [true, AT_ONCE];
 	}
 
 	/** Makes a run for all files due at once, or after the current run. */
-	requestRun(nowMs: number): void {
+	requestRun(): void {
 		this.#isRequested = true;
 		this.#changed = true;
-		this.#changedDueMs = nowMs;
+		this.#changedDueMs = AT_ONCE;
 	}
 
 	/**
@@ -232,6 +258,8 @@ export class HookSchedule {
 		this.#isRequested = false;
 		this.#suspect.clear();
 		this.#committed.clear();
+		this.#deployed = new Set();
+		this.#wasUrgent = this.#changedDueMs === AT_ONCE;
 		this.#isRepetition = hasSameContent(this.#lastAttempt ?? this.#lastSuccess, stamps);
 		this.#lastAttempt = stamps;
 		this.#isChecked = false;

@@ -12,7 +12,8 @@ import {assumeBytePath, type BytePath, getParentPath} from '../../system/util/by
 import {compileGlobs} from '../../system/util/globs.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {mergeCalls} from '../../system/util/wait.ts';
-import {type CommitHookResults, CommitResults} from '../rollout/commit-results.ts';
+import {CommitResults} from '../rollout/commit-results.ts';
+import {type HookResultsReply} from '../rollout/protocol.ts';
 import {type HookTreeScan, ReplacementDetector, scanTree} from './hook-scan.ts';
 import {decodePath} from './hook-schedule.ts';
 import {HookTreeReader} from './hook-tree.ts';
@@ -55,24 +56,6 @@ interface HookResultsRequest {
 	readonly isQuery?: boolean;
 	/** A hook to run on demand at the first request with this ID. */
 	readonly run?: {readonly hook: string; readonly isForced: boolean} | undefined;
-}
-
-export interface HookResultsReply extends Readonly<Pick<CommitHookResults, 'isComplete'>> {
-	readonly results: Readonly<CommitHookResults['results']>;
-	/** The patterns of each hook that has failed. They decide whether the holder of a grant may see its output. */
-	readonly watched?: ReadonlyArray<{readonly hook: string; readonly patterns: readonly string[]}> | undefined;
-	/** Why the results may lack a hook. */
-	readonly warning?: string | undefined;
-	/** The nodes that have vanished during a run of the present release. */
-	readonly vanished?: ReadonlyArray<{readonly hook: string; readonly node: NodeUuid}> | undefined;
-	/** The hooks without a result, whether they wait for their turn, and the nodes whose failure stops them. */
-	readonly pending?:
-		| ReadonlyArray<{
-				readonly hook: string;
-				readonly isQueued: boolean;
-				readonly stoppedBy: readonly NodeUuid[];
-		  }>
-		| undefined;
 }
 
 interface TurnRequest {
@@ -172,11 +155,17 @@ export class HookService {
 	}
 
 	/** Call with the transactions of all nodes. */
-	addCommit({id, paths, isLocal}: Commit): void {
-		this.#isOrigin = isLocal;
+	addCommit(commit: Commit): void {
+		this.#isOrigin = commit.isLocal;
 		if (this.all.length === 0) return;
-		this.commits.addCommit(id, paths);
+		this.commits.addCommit(commit);
 		this.#requestScan();
+	}
+
+	/** Runs the hooks of the changes so far without their delay. For a source that has no records. */
+	onDeployment(): void {
+		for (const hook of this.all) hook.recordDeployment();
+		if (this.all.length > 0) this.#requestScan();
 	}
 
 	/** Makes the hooks of some paths run, because their services may have loaded a change that has been reverted. */
@@ -192,7 +181,7 @@ export class HookService {
 	getResults({id, path, isQuery, run}: HookResultsRequest): HookResultsReply {
 		if (run !== undefined && this.#isLoaded) {
 			const hooks = this.all.filter(({name}) => name === run.hook);
-			this.commits.addRun(id, hooks, run.isForced, this.#now());
+			this.commits.addRun(id, hooks, run.isForced);
 		}
 		if (isQuery === true && this.all.length > 0 && this.commits.addQuery(id, path ?? '')) this.#requestScan();
 		const {
@@ -282,7 +271,13 @@ export class HookService {
 			onChange: () => this.#wake(),
 		});
 		const task = tasks.run('scan the files of the hooks', schedule, async () => this.#tick());
-		this.#wake = mergeCalls(tasks.clock, HOOK_TICK_MS / 2, task.wake);
+		const wakeSoon = mergeCalls(tasks.clock, HOOK_TICK_MS / 2, task.wake);
+		// The pauses limit what a busy writer costs. A deployment or a query needs only a few scans.
+		this.#wake = () => {
+			const isUrgent = this.commits.needsScan || this.all.some(hook => hook.isUrgent);
+			if (isUrgent) void task.runNow();
+			else wakeSoon();
+		};
 		return task;
 	}
 
@@ -363,7 +358,7 @@ export class HookService {
 				const replaced = this.#replacements.update(files, this.isValidated, this.#now());
 				if (epoch > this.#recordedEpoch + 1) for (const hook of this.all) hook.recordGap();
 				this.#recordedEpoch = epoch;
-				this.commits.recordScan(this.all, files);
+				this.commits.recordScan(this.all, {stamps, files});
 				this.#hooks.recordScan(stamps, this.#now(), replaced);
 				this.commits.answerQueries(queries, this.all, {files, linked});
 			} else this.#needsScan = true;

@@ -27,7 +27,7 @@ import {toPluginPath} from '../../deploy/plugins/name.ts';
 
 interface HookSettings {
 	readonly patterns: readonly string[];
-	/** Time from the first change to the run. */
+	/** Time from the first plain write to the run. */
 	readonly delayMs: number;
 	readonly limitMs: number;
 	/** On how many nodes the hook may run at once. Infinity if the nodes do not coordinate; absent for the default. */
@@ -150,7 +150,7 @@ class Hook {
 		this.#succeededAt = saved.succeededAt;
 		this.#links = saved.links;
 		// The unfinished run may have loaded files that have since been reverted.
-		if (this.#hasFailed && unconfirmed.length === 0) this.#schedule.requestRun(-Infinity);
+		if (this.#hasFailed && unconfirmed.length === 0) this.#schedule.requestRun();
 		this.#configureTurn();
 		this.#turn?.addLost(saved.lost ?? []);
 	}
@@ -209,6 +209,11 @@ class Hook {
 		this.#schedule.recordReversal(paths.filter(path => this.#matches(decodePath(path))));
 	}
 
+	/** See `HookSchedule.recordDeployment`. */
+	recordDeployment(): void {
+		this.#schedule.recordDeployment();
+	}
+
 	/** See `HookSchedule.recordGap`. */
 	recordGap(): void {
 		this.#schedule.recordGap();
@@ -234,9 +239,9 @@ class Hook {
 	 * @param isForced Whether to ignore that the rollout is stopped.
 	 * @returns The result of that run; undefined if the hook is removed first.
 	 */
-	async requestRun(isForced: boolean, nowMs: number): Promise<Pick<HookResult, 'problem'> | undefined> {
+	async requestRun(isForced: boolean): Promise<Pick<HookResult, 'problem'> | undefined> {
 		this.#isForced ||= isForced;
-		this.#schedule.requestRun(nowMs);
+		this.#schedule.requestRun();
 		this.#options.changed();
 		return new Promise(resolve => this.#observers.push(resolve));
 	}
@@ -274,6 +279,11 @@ class Hook {
 	/** Whether the hook needs a scan. */
 	isDue(nowMs: number): boolean {
 		return this.#schedule.needsCheck || (this.#schedule.isDue(nowMs) && this.#turn?.isWaiting !== true);
+	}
+
+	/** Whether the hook needs a scan without a pause; see `HookSchedule.isUrgent`. */
+	get isUrgent(): boolean {
+		return this.#schedule.isUrgent && this.#turn?.isWaiting !== true;
 	}
 
 	/** Starts a run if one is due and none of the hook's files is being replaced. Call it right after `recordScan`. */

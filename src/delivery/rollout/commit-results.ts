@@ -1,13 +1,15 @@
 /** Collects the results of this node's hooks for recent transactions and for a path's present content, for `--wait`. */
 import {LRUCache} from 'lru-cache';
-import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
+import {type Commit, mergeChanges} from '../../store/watch/source.ts';
+import {type BytePath, isWithin, listAncestors} from '../../system/util/byte-path.ts';
+import {TaskEvent} from '../../system/util/tasks.ts';
 import {type HookTreeScan} from '../hooks/hook-scan.ts';
 import {Hooks} from '../hooks/hooks.ts';
 
 /** The number of deployments whose results are retained. */
 export const COMMITS_MAX = 64;
 
-export interface CommitHookResults {
+interface CommitHookResults {
 	isComplete: boolean;
 	/** In the order in which the runs have ended. `problem` is null for exit code 0. */
 	readonly results: Array<{readonly hook: string; readonly problem: string | null}>;
@@ -17,18 +19,23 @@ export interface CommitHookResults {
 
 /** Relates the runs of hooks to transactions. */
 export class CommitResults {
-	/** The paths of the transactions that no scan has seen yet, by ID. */
-	readonly #unscanned = new LRUCache<string, Set<BytePath>>({max: COMMITS_MAX});
+	/** Fires when the results for an ID have become complete. */
+	readonly completed = new TaskEvent();
+	/** The transactions that no scan has seen yet, by ID: their paths, and whether each stands for everything below it. */
+	readonly #unscanned = new LRUCache<string, Map<BytePath, boolean>>({max: COMMITS_MAX});
 	/** The paths of the queries that no scan has seen yet, by ID. */
 	readonly #queries = new LRUCache<string, BytePath>({max: COMMITS_MAX});
 	readonly #results = new LRUCache<string, CommitHookResults>({max: COMMITS_MAX});
-	#previous: HookTreeScan['files'] = new Map();
+	#previous: Pick<HookTreeScan, 'stamps' | 'files'> = {stamps: new Map(), files: new Map()};
+
+	/** Whether a transaction or a query waits for a scan. */
+	get needsScan(): boolean {
+		return this.#unscanned.size + this.#queries.size > 0;
+	}
 
 	/** A transaction's paths can arrive in several calls. */
-	addCommit(id: string, paths: readonly BytePath[]): void {
-		const known = this.#unscanned.get(id) ?? new Set<BytePath>();
-		for (const path of paths) known.add(path);
-		this.#unscanned.set(id, known);
+	addCommit({id, paths}: Commit): void {
+		this.#unscanned.set(id, mergeChanges(this.#unscanned.get(id), paths));
 	}
 
 	/**
@@ -42,18 +49,24 @@ export class CommitResults {
 	}
 
 	/** Call before the hooks receive a scan that includes all records so far. */
-	recordScan(hooks: Hooks['all'], files: HookTreeScan['files']): void {
+	recordScan(hooks: Hooks['all'], {stamps, files}: Pick<HookTreeScan, 'stamps' | 'files'>): void {
+		const previous = this.#previous;
+		// Only the records of a rollback name the files of a directory that no scan has seen.
+		const named = [...this.#unscanned.values()].flatMap(paths => [...paths.keys()]);
 		for (const [id, changed] of this.#unscanned) {
+			const isChanged = (path: BytePath): boolean =>
+				changed.has(path) || listAncestors(path).some(ancestor => changed.get(ancestor) === true);
 			// A pattern can reach a changed file, or lose one, through symbolic links.
-			const aliases = [...this.#previous, ...files].flatMap(([alias, {path}]) =>
-				alias !== path && (changed.has(path) || files.get(alias)?.path !== this.#previous.get(alias)?.path)
+			const aliases = [...previous.files, ...files].flatMap(([alias, {path}]) =>
+				alias !== path && (isChanged(path) || files.get(alias)?.path !== previous.files.get(alias)?.path)
 					? [alias]
 					: [],
 			);
-			this.#collect(id, hooks, async hook => hook.observeNextRun([...changed, ...aliases]));
+			const paths = [...new Set([...named, ...previous.stamps.keys(), ...stamps.keys()])].filter(isChanged);
+			this.#collect(id, hooks, async hook => hook.observeNextRun([...paths, ...aliases]));
 		}
 		this.#unscanned.clear();
-		this.#previous = files;
+		this.#previous = {stamps, files};
 	}
 
 	/** The IDs and paths of the queries that wait for a scan. */
@@ -81,8 +94,8 @@ export class CommitResults {
 	}
 
 	/** Runs hooks on demand, once for each ID. */
-	addRun(id: string, hooks: Hooks['all'], isForced: boolean, nowMs: number): void {
-		if (!this.#results.has(id)) this.#collect(id, hooks, async hook => hook.requestRun(isForced, nowMs));
+	addRun(id: string, hooks: Hooks['all'], isForced: boolean): void {
+		if (!this.#results.has(id)) this.#collect(id, hooks, async hook => hook.requestRun(isForced));
 	}
 
 	/** Returns the results so far; undefined if no scan has seen the transaction or query. */
@@ -101,7 +114,10 @@ export class CommitResults {
 			outcome.pending.delete(hook);
 			if (result !== undefined) outcome.results.push({hook: hook.name, problem: result.problem ?? null});
 		});
-		void Promise.all(runs).then(() => (outcome.isComplete = true));
+		void Promise.all(runs).then(() => {
+			outcome.isComplete = true;
+			this.completed.emit();
+		});
 		if (!this.#results.has(id)) this.#results.set(id, outcome);
 	}
 }

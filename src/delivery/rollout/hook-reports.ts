@@ -6,8 +6,8 @@ import {times} from '../../system/times.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type Clock, realClock, sleep} from '../../system/util/wait.ts';
 import {type DeliveryBody, type DeliveryClient, type DeliveryReply} from './endpoints.ts';
-import {type FollowerQuestion, type ListedFollower} from './protocol.ts';
-import {type HookResultsReply, type HookService} from '../hooks/hook-service.ts';
+import {type FollowerQuestion, type HookResultsReply, type ListedFollower} from './protocol.ts';
+import {type HookService} from '../hooks/hook-service.ts';
 
 const POLL_MS = 200;
 const REQUEST_TIMEOUT_MS = 3000;

@@ -16,18 +16,19 @@ export const hookResultsSchemas = {
 		isComplete: z.boolean(),
 		/** Why the results may lack a hook. */
 		warning: reasonSchema.optional(),
+		/** In the order in which the runs have ended. `problem` is null for exit code 0. */
 		results: z.array(z.object({hook: reasonSchema, problem: reasonSchema.nullable()})).readonly(),
-		/** See `HookResultsReply`. */
+		/** The patterns of each hook that has failed. They decide whether the holder of a grant may see its output. */
 		watched: z
 			.array(z.object({hook: reasonSchema, patterns: z.array(z.string()).readonly()}))
 			.readonly()
 			.optional(),
-		/** See `HookResultsReply`. */
+		/** The nodes that have vanished during a run of the present release. */
 		vanished: z
 			.array(z.object({hook: reasonSchema, node: nodeUuidSchema}))
 			.readonly()
 			.optional(),
-		/** See `HookResultsReply`. */
+		/** The hooks without a result, whether they wait for their turn, and the nodes whose failure stops them. */
 		pending: z
 			.array(
 				z.object({hook: reasonSchema, isQueued: z.boolean(), stoppedBy: z.array(nodeUuidSchema).readonly()}),
@@ -36,6 +37,8 @@ export const hookResultsSchemas = {
 			.optional(),
 	}),
 };
+export type HookResultsReply = z.output<typeof hookResultsSchemas.reply>;
+
 export const turnSchema = z.object({
 	activeMs: z.number().min(0),
 	hasFailed: z.boolean(),

@@ -6,11 +6,20 @@ import {type TreeAccess} from '../tree/reader.ts';
 /** The paths that may have changed, each with whether everything below it may have changed too. */
 export type ChangedPaths = ReadonlyMap<BytePath, boolean>;
 
+/** Adds changes to a map, or to a new one, and returns it. */
+export const mergeChanges = (
+	into: Map<BytePath, boolean> | undefined,
+	changes: Iterable<readonly [BytePath, boolean]>,
+): Map<BytePath, boolean> => {
+	const merged = into ?? new Map<BytePath, boolean>();
+	for (const [path, isDeep] of changes) merged.set(path, isDeep || merged.get(path) === true);
+	return merged;
+};
+
 /** Some or all changes of a transaction. */
 export interface Commit {
 	readonly id: string;
-	/** Each stands for everything below it too. */
-	readonly paths: readonly BytePath[];
+	readonly paths: ChangedPaths;
 	/** Whether this node has committed the transaction. */
 	readonly isLocal: boolean;
 }

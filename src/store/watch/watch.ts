@@ -16,7 +16,7 @@ import {getSize} from '../mirror/record.ts';
 import {type TreeAccess} from '../tree/reader.ts';
 import {type Confirmer} from './confirmer.ts';
 import {ListedPaths} from './listed-paths.ts';
-import {type ChangedPaths, type TreeWatch, type WatchedState, type WatchTarget} from './source.ts';
+import {type ChangedPaths, mergeChanges, type TreeWatch, type WatchedState, type WatchTarget} from './source.ts';
 import {SAVE_STEP_MS, UnfinishedSaves} from './unfinished-saves.ts';
 import {type TreeViews} from './views.ts';
 
@@ -127,7 +127,7 @@ export class Watch implements TreeWatch {
 			.listDirectories()
 			.some(each => isWithin(path, each) || isWithin(each, path));
 		if (!isWatched || this.#target.isRelevant?.(path, isDeep) === false) return false;
-		this.#changes.set(path, isDeep || this.#changes.get(path) === true);
+		mergeChanges(this.#changes, [[path, isDeep]]);
 		return true;
 	}
 

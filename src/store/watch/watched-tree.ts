@@ -8,7 +8,7 @@ import {locateChanges} from '../mirror/record-changes.ts';
 import {type StoreNode} from '../node.ts';
 import {type TreeAccess} from '../tree/reader.ts';
 import {Confirmer, type ConfirmerOptions} from './confirmer.ts';
-import {type Commit, type CommitSource, type TreeSource, type TreeWatch, type WatchTarget} from './source.ts';
+import {type Commit, type CommitSource, mergeChanges, type TreeSource, type TreeWatch, type WatchTarget} from './source.ts';
 import {TreeViews, type TreeViewsOptions} from './views.ts';
 import {Watch, type WatchParts} from './watch.ts';
 
@@ -87,11 +87,9 @@ export class WatchedTree implements TreeSource, CommitSource {
 		}
 		for (const [id, own] of Map.groupBy(records, ({transaction}) => transaction?.id)) {
 			if (id === undefined) continue;
-			const commit = {
-				id,
-				paths: own.map(({path, to}) => toBytePath(to ?? path!)),
-				isLocal: node === this.#node.self,
-			};
+			// The files of a new directory have no records of their own.
+			const paths = mergeChanges(undefined, own.map(({operation, path, to}) => [toBytePath(to ?? path!), operation !== 'chmod']));
+			const commit = {id, paths, isLocal: node === this.#node.self};
 			for (const listener of this.#commitListeners) listener(commit);
 		}
 	}

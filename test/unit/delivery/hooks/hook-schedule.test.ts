@@ -75,6 +75,37 @@ for (const [how, receive] of Object.entries(FAILED_RELEASES))
 		t.is(schedule.state, 'ready');
 	});
 
+test('a run has no delay if deployments account for all of its paths', t => {
+	const isDueAtOnce = (...steps: ReadonlyArray<FileStamps | string>): boolean => {
+		const schedule = new HookSchedule(1000, A1);
+		for (const step of steps)
+			if (step === 'unknown paths') schedule.recordDeployment();
+			else if (typeof step === 'string') schedule.recordCommit([assumeBytePath(step)]);
+			else schedule.recordScan(step, 0);
+		t.is(schedule.isUrgent, schedule.isDue(0));
+		return schedule.isDue(0);
+	};
+	t.true(isDueAtOnce('a', A2));
+	t.true(isDueAtOnce('unknown paths', A2B));
+	t.true(isDueAtOnce(A2B, 'a', A2B, 'b', A2B), 'the records arrive after the files');
+	t.false(isDueAtOnce(A2));
+	t.false(isDueAtOnce('a', A2B), 'a plain write keeps its delay beside a deployment');
+	for (const deployment of ['a', 'unknown paths'])
+		t.false(isDueAtOnce(deployment, A1, A2), 'an earlier deployment has changed nothing');
+});
+
+test('the scan after a run without a delay is urgent, and a later plain write has its delay', t => {
+	const schedule = new HookSchedule(1000, A1);
+	schedule.recordDeployment();
+	schedule.recordScan(A2, 0);
+	schedule.beginRun(0);
+	t.false(schedule.isUrgent);
+	schedule.endRun(true, 0);
+	t.true(schedule.isUrgent);
+	schedule.recordScan(A1, 0);
+	t.deepEqual([schedule.isUrgent, schedule.isDue(999), schedule.isDue(1000)], [false, false, true]);
+});
+
 test('a rollout runs for reverted files if a run may have read other content', t => {
 	const [during, unchecked, failed] = [beginRollout(), beginRollout(), beginRollout()];
 	during.recordScan(BAD, 0);
@@ -109,7 +140,7 @@ test('a hook that changes only the times of its own file does not run forever', 
 
 test('a run on demand and its retries get all files, without the delay', t => {
 	const schedule = new HookSchedule(1000, A2B);
-	schedule.requestRun(0);
+	schedule.requestRun();
 	schedule.recordScan(A2B, 0);
 	t.deepEqual(schedule.beginRun(0), ['a', 'b']);
 	schedule.endRun(false, 0);

@@ -116,7 +116,7 @@ test('loads, replaces and unloads hooks, fails the runs of an invalid version, a
 	t.deepEqual(hooks.patterns, ['x/*', 'y']);
 	t.regex(logged.at(-1)!, /hook a failed to load: line 1: hekafs-delay/);
 	t.like(hooks.listUnusable(assumeBytePath('x')), [{name: 'c'}, {name: 'a'}]);
-	const result = hooks.all[0]!.requestRun(false, 0);
+	const result = hooks.all[0]!.requestRun(false);
 	hooks.recordScan(new Map(), 0);
 	t.regex((await result)!.problem!, /^line 1: hekafs-delay: 'never'/);
 	writeHook('a', '# hekafs-paths: z  ');
@@ -219,6 +219,39 @@ test('a query reports whether a hook has succeeded on the present content of a p
 	t.deepEqual(await listSuccesses('reverted'), [false], 'the hook has also failed on the former content');
 });
 
+test("a transaction's directory stands for the files below it, unless only its attributes change", async t => {
+	const {outer, inner, writeHook} = createFolder(t);
+	writeHook('a', '# hekafs-paths: */sub/*');
+	const hooks = createHooks(t, {
+		directory: inner,
+		stateStore: new HookStateStore(join(outer, 'memory')),
+		root: '/',
+		changed: () => undefined,
+		log: () => undefined,
+	});
+	await hooks.reload(0);
+	const [commits, hook] = [new CommitResults(), hooks.all[0]!];
+	const stamps = pathMap([['new/sub/f', '1']]);
+	const commit = (id: string, operation: string, path: string): void =>
+		// Cast: the other fields are not read.
+		void commits.addRecords([{transaction: {id}, operation, path: Buffer.from(path), to: null} as never]);
+	/** Returns the hooks that have run for a transaction. The clock stands still, so no delay ends. */
+	const scan = async (id: string): Promise<string[]> => {
+		commits.recordScan(hooks.all, {stamps, files: new Map()});
+		hooks.recordScan(stamps, 0);
+		t.true(await pollUntil(() => commits.get(id)!.isComplete, {intervalMs: 1, timeoutMs: 10_000}));
+		return commits.get(id)!.results.map(({hook}) => hook);
+	};
+	commit('new', 'mkdir', 'new');
+	t.deepEqual(await scan('new'), ['a']);
+	commit('mode', 'chmod', 'new');
+	t.deepEqual(await scan('mode'), []);
+	commit('unseen', 'mkdir', 'bad');
+	commit('rollback', 'unlink', 'bad/sub/f');
+	t.deepEqual(await scan('rollback'), ['a']);
+	t.is(hook.status.succeeded, 2, 'the hook runs after the rollback of a directory that no scan has seen');
+});
+
 test('after a restart, an unfinished run stops the rollout and is repeated', async t => {
 	const {outer, inner, writeHook} = createFolder(t);
 	const clock = new FakeClock();
@@ -245,7 +278,7 @@ test('after a restart, an unfinished run stops the rollout and is repeated', asy
 	writeHook('a', '#!/bin/sh\n# hekafs-paths: f\nexec sleep 600');
 	const first = await start();
 	t.is(tasks.tasks.size, 1, 'a hook that needs no turn has no task');
-	const result = first.all[0]!.requestRun(false, 0);
+	const result = first.all[0]!.requestRun(false);
 	first.recordScan(new Map(), 0);
 	t.false(first.isDue(0), 'a hook that waits for its turn causes no scans');
 	await clock.advance(0);
@@ -281,7 +314,7 @@ test('only a change of content clears the failure of a node that does not respon
 	hooks.recordScan(pathMap([['f', '1 20 644 0 0 bad=']]), 0);
 	t.deepEqual(turn.stoppedBy, [NODE_B]);
 	for (const isForced of [false, true]) {
-		void hooks.all[0]!.requestRun(isForced, 0);
+		void hooks.all[0]!.requestRun(isForced);
 		t.is(turn.isStopped, !isForced, 'only a forced run ignores the stopped rollout');
 	}
 	hooks.recordScan(pathMap([['f', '1 30 644 0 0 good=']]), 0);
