@@ -12,6 +12,8 @@ import {connectTls, type Endpoint, type TlsConnection, wrapTlsSocket} from './tl
 
 /** Less than the server's idle timeout, and more than the 45 s in which an idle node polls each of three servers. */
 const IDLE_TIMEOUT_MS = 60_000;
+/** Per endpoint. A long poll occupies its connection, and other requests run beside it. */
+const IDLE_MAX = 4;
 
 /**
  * Closes an idle connection as soon as one of the keys is not valid in the keyring, which may be at once.
@@ -51,10 +53,7 @@ const resolvesToPeer = async (name: string, socket: Socket): Promise<boolean> =>
 	return withTimeout(matches, LOOKUP_TIMEOUT_MS, () => true);
 };
 
-/** A hint, a comparison of counters, a batch and a poll can be under way at once. */
-const IDLE_MAX = 4;
-
-/** Holds a few idle connections per endpoint. Idle connections do not keep the process alive. */
+/** Holds idle connections, which do not keep the process alive. */
 export class ConnectionPool {
 	readonly #credentials: Credentials;
 	readonly #idle = new Map<string, IdleConnection[]>();
@@ -64,7 +63,7 @@ export class ConnectionPool {
 	}
 
 	/**
-	 * Runs a request on an idle connection to the endpoint, or on a new one.
+	 * Runs a request on the endpoint's newest idle connection, or on a new one.
 	 * @param request Must be idempotent: it runs again on a new connection if the peer has closed the idle one.
 	 * @throws The errors of `connectTls` and of `request`.
 	 */
@@ -77,7 +76,6 @@ export class ConnectionPool {
 		const {key} = this.#credentials;
 		const keep = (socket: TLSSocket, peerKey: Fingerprint): void =>
 			this.#add(name, {socket, peerKey, ownKey: key.fingerprint});
-		// The last one, so that the others expire unless they are needed.
 		const idle = this.#idle.get(name)?.at(-1);
 		if (idle !== undefined) {
 			const {socket, ownKey, peerKey} = idle;
@@ -87,6 +85,8 @@ export class ConnectionPool {
 				if (ownKey === key.fingerprint && (await resolvesToPeer(endpoint.address, socket)) && socket.writable)
 					return await request(reused);
 			} catch (error) {
+				// The others have probably failed too, and each would cost a request its timeout.
+				for (const other of this.#idle.get(name) ?? []) other.socket.destroy();
 				if (!hasErrorCode(error, 'ECONNRESET', 'EPIPE')) throw error;
 			}
 		}
@@ -97,7 +97,8 @@ export class ConnectionPool {
 	#add(name: string, connection: Omit<IdleConnection, 'remove'>): void {
 		const {socket, ownKey, peerKey} = connection;
 		const close = (): void => void socket.destroy();
-		if ((this.#idle.get(name)?.length ?? 0) >= IDLE_MAX) {
+		const others = this.#idle.get(name) ?? [];
+		if (others.length >= IDLE_MAX) {
 			close();
 			return;
 		}
@@ -107,12 +108,12 @@ export class ConnectionPool {
 			cancelTimer();
 			stopWatching();
 			socket.ref().off('close', remove).off('data', close);
-			const others = this.#idle.get(name)!.filter(each => each.socket !== socket);
-			if (others.length > 0) this.#idle.set(name, others);
+			const rest = this.#idle.get(name)?.filter(each => each.socket !== socket) ?? [];
+			if (rest.length > 0) this.#idle.set(name, rest);
 			else this.#idle.delete(name);
 		};
 		// Data that arrives now would pass for the response to the next request.
 		socket.unref().on('close', remove).on('data', close);
-		this.#idle.getOrInsert(name, []).push({...connection, remove});
+		this.#idle.set(name, [...others, {...connection, remove}]);
 	}
 }

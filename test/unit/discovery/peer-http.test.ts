@@ -281,6 +281,19 @@ test('polls over one connection, and repeats a request that the peer has cut off
 	t.is(new Set(sockets).size, 2);
 });
 
+test('concurrent requests reuse their connections, until one of these fails', async t => {
+	const abort = new AbortController();
+	const {sockets, next} = await startPooled(t, (_socket, count) => {
+		if (count === 5) abort.abort();
+		return count !== 5;
+	});
+	for (let i = 0; i < 2; i++) await Promise.all([next(), next()]);
+	await next({signal: abort.signal});
+	t.is(new Set(sockets).size, 2);
+	await next();
+	t.is(new Set(sockets).size, 3);
+});
+
 test('does not reuse a connection after an aborted request, or with a replaced key', async t => {
 	const abort = new AbortController();
 	const {b, sockets, next} = await startPooled(t, (_socket, count) => {
