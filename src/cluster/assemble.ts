@@ -24,6 +24,7 @@ import {TrustService} from './trust/trust.ts';
 import {createLockListing} from './lock-listing.ts';
 import {listClusterHooks} from '../delivery/rollout/cluster-hooks.ts';
 import {testLinks} from './node-links.ts';
+import {trackOffNodes} from './off-nodes.ts';
 import {createSeedHandlers} from './seeds.ts';
 import {handleConnectBack, handleReachRequest} from './api/reach.ts';
 import {ValidatorExchange} from './validator-exchange.ts';
@@ -44,7 +45,9 @@ export interface ClusterDependencies extends Omit<
 	readonly grantLog: MemberLog & ReadLog;
 	readonly listGrantExpiries: () => StatusReport['grantExpiries'];
 	/** Call it only after the assembly. */
-	readonly getFollowers: () => Required<Pick<TurnPeers, 'relay'>> & KnownFollowers;
+	readonly getFollowers: () => KnownFollowers & {
+		readonly turns: Required<Pick<TurnPeers, 'relay' | 'wakeOthers'>>;
+	};
 	/** Returns undefined until the overlay is mounted. */
 	readonly getOverlay: () => Overlay | undefined;
 }
@@ -109,6 +112,11 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		notify: async peer => dependencies.client.sendOnce(peer, '/v1/peer/validators', {}, times.lostHostMs),
 		changed: () => plugins.publishPatterns(),
 	});
+	const listMembers = trackOffNodes(discovery, {
+		now: node.ports.now,
+		hasQuorum: () => node.ports.gate.view().state === 'open',
+		changed: node.gateChanged,
+	});
 	const plugins: Plugins = createPlugins({
 		...settings,
 		peerValidators,
@@ -118,16 +126,17 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		peers: {
 			self: node.self,
 			list() {
-				const members = discovery.members().filter(({joined}) => joined !== false);
+				const members = listMembers().filter(({joined}) => joined !== false);
 				// The servers are known even if glusterd has been down since the start.
 				const isUnlisted = ({uuid}: Server): boolean =>
 					uuid !== node.self && !members.some(each => each.uuid === uuid);
 				return [...members, ...(node.state?.set.servers ?? []).filter(isUnlisted)];
 			},
 			ask: async (peer, hook, claim) =>
-				(await dependencies.client.sendOnce(peer, '/v1/peer/hook-turn', {hook, claim}, times.turnRequestMs))
+				(await dependencies.client.poll(peer, '/v1/peer/hook-turn', {hook, claim}, times.turnRequestMs))
 					.state,
-			relay: async (...request) => dependencies.getFollowers().relay(...request),
+			relay: async (...request) => dependencies.getFollowers().turns.relay(...request),
+			wakeOthers: hook => dependencies.getFollowers().turns.wakeOthers(hook),
 			testLinks: async () => testLinks(node, discovery, dependencies.client, peerPort),
 		},
 		nameNode: peer => discovery.members().find(({uuid}) => uuid === peer)?.addresses[0] ?? peer,
@@ -158,7 +167,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		readLog: dependencies.grantLog,
 	});
 	const followers: KnownFollowers = {
-		list: async question => dependencies.getFollowers().list(question),
+		list: async (...request) => dependencies.getFollowers().list(...request),
 		hasExpired: id => dependencies.getFollowers().hasExpired(id),
 		mayBeFailingOver: path => dependencies.getFollowers().mayBeFailingOver(path),
 	};
@@ -176,8 +185,8 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		memberQueries: createMemberQueries(report, () => discovery.reports(), dependencies.client, followers),
 		deployments: createHookReporter(
 			node.self,
-			() => discovery.members(),
-			dependencies.client,
+			listMembers,
+			dependencies.client.pooled,
 			plugins.hooks,
 			node.ports,
 			followers,

@@ -100,6 +100,8 @@ export class DiscoveryLoop {
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
 	/** The results of polls that began while this node's keyring did not list the polled node. */
 	readonly #answersBeforeJoin = new WeakSet<PeerAnswer>();
+	/** When the polls without a response began. */
+	readonly #silentPollsMs = new WeakMap<PeerAnswer, number>();
 	readonly #lastContacts = new Map<NodeUuid, {readonly version: string; readonly atMs: number}>();
 	#round = randomInt(FIRST_ROUND_RANGE);
 	#roundsSinceFullPoll = 0;
@@ -162,6 +164,12 @@ export class DiscoveryLoop {
 	listContacts(): readonly PeerContact[] {
 		const nowMs = this.#options.now();
 		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
+	}
+
+	/** Returns when the latest poll of a node began, if it has had no response. */
+	findSilentPollMs(node: NodeUuid): number | undefined {
+		const answer = this.#answers.get(node);
+		return answer && this.#silentPollsMs.get(answer);
 	}
 
 	/** Returns the config servers' clocks, with null for those that missed their latest poll; undefined before the first round. */
@@ -416,7 +424,7 @@ export class DiscoveryLoop {
 	): Promise<DiscoveryResult> {
 		const {self, peerPort, servers, credentials} = this.#options;
 		const notJoined = this.#options.notJoined();
-		const keyringBefore = credentials.keyring;
+		const [keyringBefore, startMs] = [credentials.keyring, this.#options.now()];
 		const glusterdProblem = this.#options.glusterdProblem()?.text;
 		const listed = glusterdProblem === undefined ? await this.#listMembers() : unknownPeers(glusterdProblem);
 		const result = await discover(
@@ -452,6 +460,7 @@ export class DiscoveryLoop {
 		const {others, answers} = discovery;
 		for (const [uuid, answer] of answers) {
 			if (keyringBefore.findValidKeys(uuid).length === 0) this.#answersBeforeJoin.add(answer);
+			if (answer.kind === 'silent') this.#silentPollsMs.set(answer, startMs);
 			if (answer.kind === 'report')
 				this.#lastContacts.set(uuid, {version: answer.report.version, atMs: this.#options.now()});
 		}

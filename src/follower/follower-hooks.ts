@@ -30,6 +30,8 @@ export interface FollowerHooksOptions
 	readonly relay: NonNullable<TurnPeers['relay']>;
 	/** Called when `list` or an answer may have changed. */
 	readonly changed: () => void;
+	/** Called when an answer has become complete. */
+	readonly answered: () => void;
 	/** Receives each new result of `list`. */
 	readonly setStatus: (hooks: HookList) => void;
 }
@@ -84,6 +86,7 @@ export class FollowerHooks {
 			// The members have validated the files.
 			async () => Promise.resolve(undefined),
 		);
+		this.#service.commits.completed.subscribe(options.answered);
 	}
 
 	get self(): NodeUuid {
@@ -124,6 +127,11 @@ export class FollowerHooks {
 	/** Call when the view shows the files of a deployment. */
 	onDeployment(): void {
 		this.#service.onDeployment();
+	}
+
+	/** Call at each heartbeat. The member sends one when a turn may have become free. */
+	onHeartbeat(): void {
+		for (const {turn} of this.#service.all) turn?.wake();
 	}
 
 	/** Call with the paths whose local edits were reverted. */

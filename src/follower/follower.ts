@@ -292,7 +292,7 @@ export class Follower {
 					this.#view = {revision: copy.revision};
 					this.#mountChanged.emit();
 					if (isDeployment === true) this.#hooks?.onDeployment();
-				}
+				} else this.#hooks?.onHeartbeat();
 				for (const question of questions) this.#accept(question);
 			}
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', `${member} has ended the stream`);
@@ -311,7 +311,7 @@ export class Follower {
 		// The question of a purge.
 		if (question.path === undefined && question.run === undefined) this.#options.copy.tree.purge();
 		this.#questions.set(question.id, question);
-		this.#reports.wake();
+		void this.#reports.runNow();
 	}
 
 	/** The hooks take a third of the memory, so their code is loaded only if they are used. */
@@ -330,6 +330,7 @@ export class Follower {
 			tasks,
 			relay: this.#relay,
 			changed: this.#reports.wake,
+			answered: () => void this.#reports.runNow(),
 			setStatus: hooks => copy.setStatus({hooks}),
 			mountChanged: this.#mountChanged,
 			getMount: () =>

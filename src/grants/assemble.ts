@@ -94,7 +94,7 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 		source: store.changes.tree,
 		mountpoint: settings.mountpoint,
 		tasks: node.tasks,
-		client,
+		client: client.pooled,
 		hooks: cluster.plugins.hooks,
 		listGrants: () => registry.grants,
 		listExpiredGrants: () => registry.expiredGrants,

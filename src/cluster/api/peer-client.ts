@@ -75,6 +75,8 @@ export type KeyCheck = (fingerprint: Fingerprint, endpoint: string) => HekafsErr
  *   HEKAFS_PEER_INVALID (a malformed response), or the peer's own error with its code.
  */
 export class PeerClient {
+	/** For a caller all of whose requests are safe to repeat: its `sendOnce` is `poll`. */
+	readonly pooled: Pick<PeerClient, 'sendOnce'> = {sendOnce: async (...request) => this.poll(...request)};
 	readonly #options: PeerClientOptions;
 	readonly #pool: ConnectionPool;
 

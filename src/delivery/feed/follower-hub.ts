@@ -178,6 +178,14 @@ export class FollowerHub {
 		}
 	}
 
+	/** Sends a follower a heartbeat now, at which its waiting hooks ask for their turns. */
+	sendHeartbeat(id: NodeUuid): void {
+		const stream = this.#followers.get(id)?.stream;
+		if (stream === undefined) return;
+		stream.needsHeartbeat ||= this.#options.hasQuorum() && !stream.feed.isFailing;
+		stream.wake();
+	}
+
 	/** Records what a follower says about itself. @throws DisclosedError HEKAFS_BUSY */
 	addReport(request: FollowerRequest<'report'>, {grant, machine}: FollowerContext): void {
 		const {instance, answers, ...report} = request;

@@ -1,53 +1,55 @@
 /** Serves followers, and makes those of all members known to deployments, rollouts, `status` and `purge`. */
 import {randomUUID} from 'node:crypto';
-import {type FollowerQuestion, type ListedFollower, type TurnRecord} from '../rollout/protocol.ts';
-import {type HookService} from '../hooks/hook-service.ts';
-import {type RelayedTurns, type TurnPeers} from '../rollout/hook-turn.ts';
+import {type FollowerQuestion, type ListedFollower} from '../rollout/protocol.ts';
+import {type RelayedTurns} from '../rollout/hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {HekafsError, DisclosedError} from '../../system/errors.ts';
+import {type JournalRecord} from '../../store/journal/format.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath} from '../../system/util/byte-path.ts';
-import {pollUntil, sleep} from '../../system/util/wait.ts';
+import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {type Task, TaskEvent} from '../../system/util/tasks.ts';
+import {pollUntil} from '../../system/util/wait.ts';
 import {identifyFollower} from './protocol.ts';
 import {
+	askMember,
 	type DeliveryBody,
-	type DeliveryClient,
-	type DeliveryPath,
 	type DeliveryReply,
 	type FollowerRequest,
 } from '../rollout/endpoints.ts';
 import {type FollowerContext, FollowerHub, type FollowerHubOptions} from './follower-hub.ts';
-import {computeHookScope, intersectPaths, TurnTable} from '../rollout/turn-table.ts';
+import {delayReply} from '../rollout/long-poll.ts';
+import {TurnRelay, type TurnRelayOptions} from '../rollout/turn-relay.ts';
+import {computeHookScope, intersectPaths} from '../rollout/turn-table.ts';
 
-/** The states of followers that arrive within this time share one request to each member. */
-const TURN_BATCH_MS = 10;
-const TURN_BATCH_MAX = 500;
-
-export interface FollowerServiceOptions extends FollowerHubOptions {
+export interface FollowerServiceOptions extends FollowerHubOptions, Omit<TurnRelayOptions, 'listGrants'> {
 	/** Returns the expired grants that are not revoked, whose followers keep their files. */
 	readonly listExpiredGrants: FollowerHubOptions['listGrants'];
-	/** Lists the other members that may be up. */
-	readonly listPeers: () => readonly NodeUuid[];
 	/** Returns the time since the last response of each member that is down. */
 	readonly listSilencesMs: () => readonly number[];
-	readonly client: DeliveryClient;
-	readonly hooks: Pick<HookService, 'all' | 'getTurn'>;
+	/** See `Journal.pollFast`. */
+	readonly pollJournals: () => Promise<unknown>;
 }
 
 /** The followers of the cluster. Without a grant, it sends no request. */
 export class FollowerService {
 	readonly hub: FollowerHub;
+	readonly turns: TurnRelay;
 	readonly #options: FollowerServiceOptions;
-	readonly #turns: TurnTable;
+	readonly #notices: Task;
+	/** When each member last said that it has no followers. */
+	readonly #idlePeers = new Map<NodeUuid, number>();
 	/** The first and the last failure of each member that has not listed its followers since. */
 	readonly #silentPeers = new Map<NodeUuid, {readonly firstMs: number; readonly lastMs: number}>();
-	#batch: {readonly records: TurnRecord[]; readonly sent: Promise<void>} | undefined;
+	/** For each delayed reply, the followers whose complete answers it awaits. */
+	readonly #awaited = new Set<Set<NodeUuid>>();
+	readonly #answered = new TaskEvent();
 
 	constructor(options: FollowerServiceOptions) {
-		const {tasks, listGrants} = (this.#options = options);
-		const isValid = (id: string): boolean => listGrants().some(grant => grant.id === id);
+		const {tasks} = (this.#options = options);
 		this.hub = new FollowerHub(options);
-		this.#turns = new TurnTable(tasks.clock.now, isValid);
+		this.turns = new TurnRelay(options, id => this.hub.sendHeartbeat(id));
+		this.#notices = tasks.run('tell the members with followers of changes', {atLeastEveryMs: Infinity}, () =>
+			this.#notifyPeers(),
+		);
 	}
 
 	/** The endpoints for followers. */
@@ -58,6 +60,11 @@ export class FollowerService {
 		): AsyncGenerator<Buffer> => this.hub.stream(request, context),
 		'/v1/grant/report': (request: FollowerRequest<'report'>, context: FollowerContext): object => {
 			this.hub.addReport(request, context);
+			if (request.answers.some(({answer}) => answer.isComplete)) {
+				const id = identifyFollower(context.grant.id, context.machine, request.instance);
+				for (const awaited of this.#awaited) awaited.delete(id);
+				this.#answered.emit();
+			}
 			return {};
 		},
 		'/v1/grant/turn': async (
@@ -72,18 +79,41 @@ export class FollowerService {
 				readable: grant.read,
 				scope: computeHookScope(patterns, grant.read),
 			};
-			if (this.#options.source.getMount() === undefined)
-				throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
-			if (!this.#turns.add(record)) throw new DisclosedError('HEKAFS_BUSY', 'the grant has too many hooks');
-			await this.#replicateTurn(record);
-			return this.#turns.find(record, parallel);
+			return this.turns.addFollowerTurn(record, parallel);
 		},
 	};
+
+	/** Call with the records of all nodes. Other members poll the journals only every second, so they are told. */
+	onRecords(records: readonly JournalRecord[], areLocal: boolean): void {
+		const grants = this.#options.listGrants();
+		if (grants.length === 0) return;
+		this.hub.addRecords(records);
+		if (!areLocal) return;
+		const paths = records.flatMap(({path, to}) =>
+			[path, to].flatMap(name => (name === null ? [] : [toBytePath(name)])),
+		);
+		if (grants.some(({read}) => intersectPaths(paths, read).length > 0)) this.#notices.wake();
+	}
+
+	/** Handles `/v1/peer/granted-change`. */
+	readJournals(): DeliveryReply<'/v1/peer/granted-change'> {
+		if (this.hub.hasFeeds) void this.#options.pollJournals();
+		return {hasFollowers: this.hub.hasFeeds};
+	}
 
 	/** Handles `/v1/peer/followers`. */
 	async listOwn({
 		question,
+		mayWait,
 	}: DeliveryBody<'/v1/peer/followers'>): Promise<DeliveryReply<'/v1/peer/followers'>> {
+		const followers = await this.hub.list(question);
+		const isBusy = ({answer, goneMs, problem}: ListedFollower): boolean =>
+			answer?.isComplete !== true && goneMs === null && problem === null;
+		const awaited = new Set(followers.filter(isBusy).map(({id}) => id));
+		if (mayWait !== true || awaited.size === 0) return {followers};
+		this.#awaited.add(awaited);
+		await delayReply(this.#options.tasks.clock, this.#answered, () => awaited.size === 0);
+		this.#awaited.delete(awaited);
 		return {followers: await this.hub.list(question)};
 	}
 
@@ -91,39 +121,21 @@ export class FollowerService {
 	exchangeTurns({
 		records,
 	}: DeliveryBody<'/v1/peer/follower-turns'>): DeliveryReply<'/v1/peer/follower-turns'> {
-		const {self, hooks} = this.#options;
-		for (const record of records) this.#turns.add(record);
-		const own = [...new Set(records.map(({hook}) => hook))].flatMap(hook => {
-			const state = hooks.getTurn({from: self, hook});
-			const {patterns, turn} = hooks.all.find(({name}) => name === hook) ?? {};
-			if (state === null || patterns === undefined) return [];
-			return [
-				{
-					...this.#describeOwn(hook, patterns),
-					changes: turn?.changes,
-					state: {...state, lost: undefined},
-					sequence: Date.now(),
-				},
-			];
-		});
-		return {records: own};
+		return this.turns.exchange({records});
 	}
 
-	/** The followers' part in the rollouts of this member's hooks. */
-	readonly relay: NonNullable<TurnPeers['relay']> = async (hook, state, {patterns, parallel, changes}) =>
-		Promise.resolve<RelayedTurns>(
-			this.#turns.find({...this.#describeOwn(hook, patterns), changes, state}, parallel),
-		);
-
 	/** See `KnownFollowers.list`. A follower that has changed its member is listed once. */
-	readonly list = async (question?: FollowerQuestion): Promise<readonly ListedFollower[]> => {
+	readonly list = async (
+		question?: FollowerQuestion,
+		mayWait?: boolean,
+	): Promise<readonly ListedFollower[]> => {
 		const valid = new Set(this.#options.listGrants().map(({id}) => id));
 		if (valid.size === 0) return [];
 		const [own, others] = await Promise.all([
-			this.hub.list(question),
-			Promise.all(this.#options.listPeers().map(async peer => this.#listOfPeer(peer, question))),
+			this.listOwn({question, mayWait}),
+			Promise.all(this.#options.listPeers().map(async peer => this.#listOfPeer(peer, {question, mayWait}))),
 		]);
-		const all = [...own, ...others.flat()].filter(({grant}) => valid.has(grant));
+		const all = [...own.followers, ...others.flat()].filter(({grant}) => valid.has(grant));
 		const rank = ({goneMs, answer}: ListedFollower): number => goneMs ?? (answer === undefined ? -1 : -2);
 		return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map(each => [each.id, each])).values()];
 	};
@@ -174,16 +186,12 @@ export class FollowerService {
 		];
 	}
 
-	#describeOwn(hook: string, patterns: readonly string[]): Omit<TurnRecord, 'state' | 'sequence'> {
-		return {node: this.#options.self, hook, readable: [''], scope: computeHookScope(patterns, [''])};
-	}
-
 	/** A member fails some seconds before it counts as down, so a request without a reply starts its followers' failover. */
 	async #listOfPeer(
 		peer: NodeUuid,
-		question: FollowerQuestion | undefined,
+		request: DeliveryBody<'/v1/peer/followers'>,
 	): Promise<readonly ListedFollower[]> {
-		const reply = await this.#ask(peer, '/v1/peer/followers', {question});
+		const reply = await askMember(this.#options.client, peer, '/v1/peer/followers', request);
 		const [lastMs, before] = [this.#options.tasks.clock.now(), this.#silentPeers.get(peer)];
 		const isSameFailure = before !== undefined && lastMs - before.lastMs < times.followerFailoverMs;
 		if (reply === undefined)
@@ -192,39 +200,13 @@ export class FollowerService {
 		return reply?.followers ?? [];
 	}
 
-	/** Resolves with undefined if the member is down or too old. */
-	async #ask<P extends DeliveryPath>(
-		peer: NodeUuid,
-		path: P,
-		body: DeliveryBody<P>,
-	): Promise<DeliveryReply<P> | undefined> {
-		return this.#options.client.sendOnce(peer, path, body, times.turnRequestMs).catch((error: unknown) => {
-			if (error instanceof HekafsError) return undefined;
-			throw error;
-		});
-	}
-
-	async #askPeers<P extends DeliveryPath>(path: P, body: DeliveryBody<P>): Promise<Array<DeliveryReply<P>>> {
-		const replies = await Promise.all(
-			this.#options.listPeers().map(async peer => this.#ask(peer, path, body)),
-		);
-		return replies.filter(reply => reply !== undefined);
-	}
-
-	/** Stores a record on all members that respond, and their own states here. */
-	async #replicateTurn(record: TurnRecord): Promise<void> {
-		if (this.#batch === undefined || this.#batch.records.length >= TURN_BATCH_MAX) {
-			const records: TurnRecord[] = [];
-			const send = async (): Promise<void> => {
-				await sleep(this.#options.tasks.clock, TURN_BATCH_MS);
-				if (this.#batch?.records === records) this.#batch = undefined;
-				const replies = await this.#askPeers('/v1/peer/follower-turns', {records});
-				for (const reply of [...replies, this.exchangeTurns({records})])
-					for (const own of reply.records) this.#turns.add(own);
-			};
-			this.#batch = {records, sent: send()};
+	#notifyPeers(): void {
+		const {listPeers, tasks} = this.#options;
+		for (const peer of listPeers()) {
+			if (tasks.clock.now() - (this.#idlePeers.get(peer) ?? -Infinity) < times.tickMs) continue;
+			void askMember(this.#options.client, peer, '/v1/peer/granted-change', {}).then(
+				reply => reply?.hasFollowers === true || this.#idlePeers.set(peer, tasks.clock.now()),
+			);
 		}
-		this.#batch.records.push(record);
-		return this.#batch.sent;
 	}
 }

@@ -13,11 +13,11 @@ import {compileGlobs} from '../../system/util/globs.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {mergeCalls} from '../../system/util/wait.ts';
 import {CommitResults} from '../rollout/commit-results.ts';
-import {type HookResultsReply} from '../rollout/protocol.ts';
+import {type HookResultsReply, type TurnState} from '../rollout/protocol.ts';
 import {type HookTreeScan, ReplacementDetector, scanTree} from './hook-scan.ts';
 import {decodePath} from './hook-schedule.ts';
 import {HookTreeReader} from './hook-tree.ts';
-import {NO_TURN, type TurnPeers, type TurnState} from '../rollout/hook-turn.ts';
+import {NO_TURN, type TurnPeers} from '../rollout/hook-turn.ts';
 import {HookStateStore} from './hook-state.ts';
 import {Hooks, HOOKS_FOLDER, type UnusableHook} from './hooks.ts';
 import {LinkedHookFinder} from './linked-hooks.ts';
@@ -38,7 +38,7 @@ export interface HookServiceOptions {
 	/** Counts the states of the tree whose changes `source` does not report. */
 	readonly getEpoch: () => number;
 	readonly tasks: TaskRunner;
-	readonly peers: Pick<TurnPeers, 'self' | 'list' | 'ask' | 'relay' | 'isFollower' | 'testLinks'>;
+	readonly peers: Omit<TurnPeers, 'tasks' | 'canRun'>;
 	readonly nameNode: (node: NodeUuid) => string;
 	/** Receives the reason why the hooks degrade this node; undefined if they do not. */
 	readonly setHooksReason: (reason: Reason | undefined) => void;

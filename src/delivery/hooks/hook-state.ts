@@ -8,7 +8,7 @@ import {timeSchema} from '../../membership/schema.ts';
 import {getSystemCode} from '../../system/posix/errno.ts';
 import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {type FileStamps} from './hook-schedule.ts';
-import {type LostNode, lostNodesSchema} from '../rollout/hook-turn.ts';
+import {type LostNode, lostNodesSchema} from '../rollout/protocol.ts';
 
 /** The state of one hook that survives a restart. HekaFS 0.5.0 stored only `files` and `unfinished`. */
 export interface SavedHookState {

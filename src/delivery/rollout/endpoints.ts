@@ -2,11 +2,15 @@
 import * as z from 'zod';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
+import {HekafsError} from '../../system/errors.ts';
+import {times} from '../../system/times.ts';
 import {
 	followerListSchema,
 	followerQuestionSchema,
 	followerReportSchema,
 	hookResultsSchemas,
+	hookRunSchema,
+	mayWaitSchema,
 	pathSchema,
 	turnRecordsSchema,
 	turnSchema,
@@ -21,7 +25,7 @@ export const DELIVERY_ENDPOINTS = {
 	/** Runs a hook at the first request with this `id`, and reports its result. */
 	'/v1/peer/run-hook': {
 		handler: 'deployments.runHook',
-		request: z.object({id: z.string(), run: z.object({hook: z.string(), isForced: z.boolean()})}),
+		request: z.object({id: z.string(), run: hookRunSchema, mayWait: mayWaitSchema}),
 		reply: hookResultsSchemas.reply,
 	},
 	/** This node's `TurnState` for a hook. With `claim`, the sender is about to run it. */
@@ -33,10 +37,10 @@ export const DELIVERY_ENDPOINTS = {
 	/** Lists this node's followers. With a question, only those that it concerns, each with its answer so far. */
 	'/v1/peer/followers': {
 		handler: 'followers.listOwn',
-		request: z.object({question: followerQuestionSchema.optional()}),
+		request: z.object({question: followerQuestionSchema.optional(), mayWait: mayWaitSchema}),
 		reply: z.object({followers: followerListSchema}),
 	},
-	/** Stores the `TurnState`s of the sender's followers, and returns this node's own for the same hooks. */
+	/** Stores the `TurnState`s of the sender or its followers, and returns this node's own for the same hooks. */
 	'/v1/peer/follower-turns': {
 		handler: 'followers.exchangeTurns',
 		request: turnRecordsSchema,
@@ -54,7 +58,7 @@ export type DeliveryReply<P extends DeliveryPath> = {
 }[P];
 
 /**
- * Sends a request to another member.
+ * Sends a request to another member, on a connection that stays open. All these requests are idempotent.
  * @throws HekafsError if the member is unreachable, refuses the request or does not know it.
  */
 export interface DeliveryClient {
@@ -65,6 +69,18 @@ export interface DeliveryClient {
 		timeoutMs: number,
 	): Promise<DeliveryReply<P>>;
 }
+
+/** Sends a request. Resolves with undefined if the member is down or too old. */
+export const askMember = async <P extends DeliveryPath>(
+	client: DeliveryClient,
+	peer: NodeUuid,
+	path: P,
+	body: DeliveryBody<P>,
+): Promise<DeliveryReply<P> | undefined> =>
+	client.sendOnce(peer, path, body, times.turnRequestMs).catch((error: unknown) => {
+		if (error instanceof HekafsError) return undefined;
+		throw error;
+	});
 
 /** See `identifyFollower`. */
 const instanceSchema = z.string().max(64);

@@ -1,16 +1,14 @@
 /** Gathers the results of hooks from all nodes, for `hfs_config apply --wait` and `run-hook`. */
 import {randomUUID} from 'node:crypto';
 import {type NodeUuid} from '../../membership/ids.ts';
-import {type Member} from '../../membership/report.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type Clock, realClock, sleep} from '../../system/util/wait.ts';
 import {type DeliveryBody, type DeliveryClient, type DeliveryReply} from './endpoints.ts';
+import {type TurnNode} from './hook-turn.ts';
+import {delayReply, pacePolls, POLL_MS} from './long-poll.ts';
 import {type FollowerQuestion, type HookResultsReply, type ListedFollower} from './protocol.ts';
 import {type HookService} from '../hooks/hook-service.ts';
-
-const POLL_MS = 200;
-const REQUEST_TIMEOUT_MS = 3000;
 
 /** The result of one hook on one node, or of the whole node if `hook` is null. */
 export interface HookReport {
@@ -30,8 +28,11 @@ export interface HookReport {
 
 /** The followers of the cluster. */
 export interface KnownFollowers {
-	/** Lists the followers of all members that respond; with a question, those that it concerns. */
-	readonly list: (question?: FollowerQuestion) => Promise<readonly ListedFollower[]>;
+	/**
+	 * Lists the followers of all members that respond; with a question, those that it concerns.
+	 * @param mayWait Whether this is a long poll for their answers.
+	 */
+	readonly list: (question?: FollowerQuestion, mayWait?: boolean) => Promise<readonly ListedFollower[]>;
 	/** Whether the grant with this ID has expired. False for one that this member has not read yet. */
 	readonly hasExpired: (id: string) => boolean;
 	/** Whether followers of a path may be missing from the list, because their member has just failed. `list` can reveal that. */
@@ -48,7 +49,7 @@ export const NO_FOLLOWERS: KnownFollowers = {
 interface Participant {
 	readonly uuid: NodeUuid;
 	readonly label: Pick<HookReport, 'node' | 'directories'>;
-	/** Resolves with undefined if the node does not respond. */
+	/** Polls the node, paced by `pacePolls`. Resolves with undefined if it does not respond. */
 	ask(): Promise<HookResultsReply | undefined>;
 	/** Whether the node is not waited for, and the hooks in whose runs it was lost. Valid after `ask` has had no reply. */
 	getAbsence(): {readonly isDown: boolean; readonly vanished: readonly string[]};
@@ -64,23 +65,23 @@ const findFollowers = async (
 	clock: Clock,
 	onProgress: () => void,
 ): Promise<Participant[]> => {
-	const fetchAll = async () => new Map((await list(question)).map(each => [each.id, each]));
-	let latest = {endMs: Infinity, followers: fetchAll()};
-	const fetchRecent = async () => {
-		if (clock.now() >= latest.endMs + POLL_MS / 2) latest = {endMs: Infinity, followers: fetchAll()};
-		const current = latest;
-		const followers = await current.followers;
-		current.endMs = Math.min(current.endMs, clock.now());
-		return followers;
-	};
-	return [...(await fetchRecent()).values()].map(first => {
+	const fetchAll = pacePolls(
+		clock,
+		async () => new Map((await list(question, true)).map(each => [each.id, each])),
+	);
+	/** The newest listing. A follower that has seen it starts the next. */
+	let latest = fetchAll();
+	return [...(await latest).values()].map(first => {
+		let seen: typeof latest | undefined;
 		let [last, seenMs] = [first, clock.now() - (first.goneMs ?? 0)];
 		let progress = first.progress ?? 0;
 		return {
 			uuid: first.id,
 			label: {node: first.name, directories: first.directories},
 			async ask() {
-				const listed = (await fetchRecent()).get(first.id);
+				if (seen === latest) latest = fetchAll();
+				seen = latest;
+				const listed = (await seen).get(first.id);
 				if (listed?.goneMs !== null) {
 					seenMs = Math.min(seenMs, clock.now() - (listed?.goneMs ?? 0));
 					return undefined;
@@ -119,9 +120,9 @@ interface AwaitRequest extends Pick<FollowerQuestion, 'run'> {
 
 /** The handlers of the service `deployments`. */
 interface HookReporter {
-	getHookResults(request: DeliveryBody<'/v1/peer/hook-results'>): HookResultsReply;
-	getHookState(request: DeliveryBody<'/v1/peer/hook-state'>): HookResultsReply;
-	runHook(request: DeliveryBody<'/v1/peer/run-hook'>): HookResultsReply;
+	getHookResults(request: DeliveryBody<'/v1/peer/hook-results'>): Promise<HookResultsReply>;
+	getHookState(request: DeliveryBody<'/v1/peer/hook-state'>): Promise<HookResultsReply>;
+	runHook(request: DeliveryBody<'/v1/peer/run-hook'>): Promise<HookResultsReply>;
 	getHookTurn(
 		request: DeliveryBody<'/v1/peer/hook-turn'> & {readonly from: NodeUuid},
 	): DeliveryReply<'/v1/peer/hook-turn'>;
@@ -132,27 +133,42 @@ interface HookReporter {
 	): Promise<{text: string}>;
 }
 
+type ReportedHooks = Pick<HookService, 'getResults' | 'getTurn' | 'listVanished'> & {
+	readonly commits: Pick<HookService['commits'], 'completed'>;
+};
+
+/** Returns this node's results. */
+const fetchOwnResults = async (
+	hooks: ReportedHooks,
+	clock: Clock,
+	{mayWait, ...request}: Parameters<HookService['getResults']>[0] & {readonly mayWait?: boolean | undefined},
+): Promise<HookResultsReply> => {
+	if (mayWait === true)
+		await delayReply(clock, hooks.commits.completed, () => hooks.getResults(request).isComplete);
+	return hooks.getResults(request);
+};
+
 /** Creates the handlers. @param listMembers Returns the other nodes. */
 export const createHookReporter = (
 	self: NodeUuid,
-	listMembers: () => readonly Member[],
+	listMembers: () => readonly TurnNode[],
 	client: DeliveryClient,
-	hooks: Pick<HookService, 'getResults' | 'getTurn' | 'listVanished'>,
+	hooks: ReportedHooks,
 	clock = realClock,
 	followers = NO_FOLLOWERS,
 ): HookReporter => ({
-	getHookResults: request => hooks.getResults(request),
-	getHookState: request => hooks.getResults({...request, isQuery: true}),
-	runHook: request => hooks.getResults(request),
+	getHookResults: async request => fetchOwnResults(hooks, clock, request),
+	getHookState: async request => fetchOwnResults(hooks, clock, {...request, isQuery: true}),
+	runHook: async request => fetchOwnResults(hooks, clock, request),
 	getHookTurn: request => ({state: hooks.getTurn(request)}),
 	async awaitHooks({id, path, timeoutMs, failsFast, run, node: only}, {line, signal}) {
 		const [request, isQuery] = [{id: id ?? randomUUID(), path}, id === undefined && run === undefined];
 		const endpoint = isQuery ? '/v1/peer/hook-state' : '/v1/peer/hook-results';
-		const ask = async (node: NodeUuid): Promise<HookResultsReply> =>
+		const ask = async (node: NodeUuid, mayWait: boolean): Promise<HookResultsReply> =>
 			run === undefined
-				? client.sendOnce(node, endpoint, request, REQUEST_TIMEOUT_MS)
-				: client.sendOnce(node, '/v1/peer/run-hook', {id: request.id, run}, REQUEST_TIMEOUT_MS);
-		const nodes = [
+				? client.sendOnce(node, endpoint, {...request, mayWait}, times.turnRequestMs)
+				: client.sendOnce(node, '/v1/peer/run-hook', {id: request.id, run, mayWait}, times.turnRequestMs);
+		const nodes: readonly TurnNode[] = [
 			{uuid: self, answers: true},
 			...listMembers().filter(({joined}) => joined !== false),
 		].filter(({uuid}) => only === undefined || uuid === only);
@@ -176,14 +192,22 @@ export const createHookReporter = (
 		// A rollback must not wait for the request to a node that is down.
 		let cancel = (): void => undefined;
 		const cancelled = new Promise<void>(resolve => (cancel = resolve));
-		const describeMember = ({uuid, answers}: Pick<Member, 'uuid' | 'answers'>): Participant => ({
-			uuid,
-			label: {node: uuid},
-			ask: async () =>
-				uuid === self ? hooks.getResults({...request, isQuery, run}) : ask(uuid).catch(() => undefined),
+		/** Resolves when only nodes that are off remain, and these have had time to show that they are back. */
+		const othersEnded = Promise.withResolvers<undefined>();
+		const askNode = async ({uuid, answers, isOff}: TurnNode): Promise<HookResultsReply | undefined> => {
+			if (uuid === self) return fetchOwnResults(hooks, clock, {...request, isQuery, run, mayWait: true});
+			// The first reply of a node that was down shows that it is back, so it must not be delayed.
+			const isSilent = isOff === true && answers === false && only === undefined && !replies.has(uuid);
+			const reply = ask(uuid, !isSilent).catch(() => undefined);
+			return isSilent ? Promise.race([reply, othersEnded.promise]) : reply;
+		};
+		const describeMember = (member: TurnNode): Participant => ({
+			uuid: member.uuid,
+			label: {node: member.uuid},
+			ask: pacePolls(clock, async () => askNode(member)),
 			getAbsence() {
-				const isDown = answers === false && !replies.has(uuid);
-				return {isDown, vanished: isDown ? [] : listVanished(uuid)};
+				const isDown = member.answers === false && !replies.has(member.uuid);
+				return {isDown, vanished: isDown ? [] : listVanished(member.uuid)};
 			},
 		});
 		const follow = async (participant: Participant): Promise<void> => {
@@ -230,7 +254,6 @@ export const createHookReporter = (
 					send('timeout');
 					return;
 				}
-				await sleep(clock, POLL_MS);
 			}
 			open.delete(node);
 		};
@@ -254,10 +277,19 @@ export const createHookReporter = (
 			}
 			await Promise.all(followed.values());
 		};
-		await Promise.race([
-			cancelled,
-			Promise.all([followFollowers(), ...nodes.map(describeMember).map(follow)]),
-		]);
+		const followMembers = async (areOff: boolean): Promise<unknown> =>
+			Promise.all(
+				nodes
+					.filter(({isOff = false}) => isOff === areOff)
+					.map(describeMember)
+					.map(follow),
+			);
+		const followOthers = async (): Promise<void> => {
+			const grace = nodes.some(({isOff}) => isOff === true) ? sleep(clock, POLL_MS) : undefined;
+			await Promise.all([followFollowers(), followMembers(false), grace]);
+			othersEnded.resolve(undefined);
+		};
+		await Promise.race([cancelled, Promise.all([followOthers(), followMembers(true)])]);
 		return {text: ''};
 	},
 });

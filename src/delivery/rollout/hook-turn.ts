@@ -9,52 +9,29 @@
  * The failure of a silent node stops only the release on which it has failed, because that node cannot run a correction.
  * Tickets only order the waiting nodes; the invariant does not depend on them.
  *
+ * A node that is off (`TurnNode.isOff`) is asked too, but its reply is not awaited. The invariant then needs that node to
+ * await this one's reply, which it does after every start and every loss of quorum; see src/cluster/off-nodes.ts.
+ *
+ * Waiting nodes poll. A node that succeeds or withdraws its claim also wakes them, but they decide only on their own requests.
+ *
  * Followers cannot be asked. They take part through a relay, which stores their state on all members before it replies.
  * The relay selects the nodes by their changed files, so a turn is valid only for the files that its claim has named.
  */
-import * as z from 'zod';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type Member} from '../../membership/report.ts';
-import {nodeUuidSchema} from '../../membership/schema.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath, isWithin} from '../../system/util/byte-path.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {withTimeout} from '../../system/util/wait.ts';
 import {summarizePaths} from './path-summary.ts';
+import {type LostNode, type TurnState} from './protocol.ts';
 
 /** A stopped rollout can last for days, and is polled this many times less often. */
 const STOPPED_FACTOR = 4;
 
-/** A node that has not responded since its run began or failed. */
-export interface LostNode {
-	readonly node: NodeUuid;
-	/** The releases that its failure stops. */
-	readonly releases: readonly string[];
-}
-
-export const lostNodesSchema: z.ZodType<readonly LostNode[]> = z.array(
-	z.object({node: nodeUuidSchema, releases: z.array(z.string())}),
-);
-
 /** By description: whether each kind of connection between this node and the cluster works. */
 export type NodeLinks = ReadonlyMap<string, boolean>;
-
-/** What a node tells the others about one hook. */
-export interface TurnState {
-	/** The longest time for which the node may still start or run the hook; 0 if it is not active. */
-	readonly activeMs: number;
-	/** Whether the last run has failed or was interrupted. */
-	readonly hasFailed: boolean;
-	/** The node's place in the queue; 0 if it has none. */
-	readonly ticket: number;
-	/** The node's files; see `identifyRelease`. */
-	readonly release?: string | undefined;
-	/** Whether the hook has succeeded on that release, and has nothing to do. */
-	readonly isCurrent?: boolean | undefined;
-	/** For the nodes that were down at the time. */
-	readonly lost?: readonly LostNode[] | undefined;
-}
 
 export const NO_TURN: TurnState = {activeMs: 0, hasFailed: false, ticket: 0};
 
@@ -65,12 +42,18 @@ export interface RelayedTurns {
 	readonly waiting: number;
 }
 
+/** Another member. */
+export interface TurnNode extends Pick<Member, 'uuid' | 'answers' | 'joined'> {
+	/** Whether its last poll has had no response, and this node has had quorum ever since that poll began. */
+	readonly isOff?: boolean;
+}
+
 /** The cluster, as a rollout needs it. */
 export interface TurnPeers {
 	readonly self: NodeUuid;
 	readonly tasks: TaskRunner;
 	/** Lists the other nodes. */
-	readonly list: () => ReadonlyArray<Pick<Member, 'uuid' | 'answers'>>;
+	readonly list: () => readonly TurnNode[];
 	/** Whether this node may start hooks, which needs quorum. */
 	readonly canRun: () => boolean;
 	/**
@@ -84,6 +67,8 @@ export interface TurnPeers {
 		state: TurnState,
 		settings: Pick<TurnHook, 'parallel' | 'patterns'> & {readonly changes: readonly BytePath[]},
 	) => Promise<RelayedTurns | null>;
+	/** Makes the waiting members and followers ask again. On a follower, `relay` has that effect. */
+	readonly wakeOthers?: (hook: string) => void;
 	/** Set on a follower, which must tell the relay of each change. */
 	readonly isFollower?: boolean;
 	/** Without it, a run that cuts off its node is noticed only by the other nodes. */
@@ -158,6 +143,9 @@ export class HookTurn {
 	#claimed: readonly BytePath[] = [''];
 	/** The `#summary` that the relay has received. */
 	#told = '';
+	/** Whether other nodes may be waiting for the success of this node's last run. */
+	#isAwaited = false;
+	#wokenMs = -Infinity;
 
 	/** @param changed Called when the turn is granted, or `stoppedBy` or `lost` has changed. */
 	constructor(name: string, peers: TurnPeers, getHook: () => TurnHook, changed: () => void) {
@@ -208,6 +196,7 @@ export class HookTurn {
 	take(): boolean {
 		if (this.#phase === 'granted' && this.#isGrantValid) {
 			[this.#phase, this.#sinceMs, this.#ticket] = ['running', this.#now(), 0];
+			this.#isAwaited = true;
 			return true;
 		}
 		if (!this.isWaiting) {
@@ -221,6 +210,16 @@ export class HookTurn {
 	release(): void {
 		[this.#phase, this.#ticket, this.#provenRelease] = ['idle', 0, undefined];
 		if (this.#hasNews) this.#task.wake();
+		if (!this.#isAwaited || !this.#getHook().isCurrent) return;
+		this.#isAwaited = false;
+		this.#peers.wakeOthers?.(this.#name);
+	}
+
+	/** Call when another node may have made room. A large rollout polls less often, and this at most doubles its requests. */
+	wake(): void {
+		if (!this.isWaiting || this.#now() - this.#wokenMs < this.#pollMs - times.turnPollMs) return;
+		this.#wokenMs = this.#now();
+		this.#task.wake();
 	}
 
 	/** Call after each scan. A node can begin a run before this one has seen the release, so a recent run counts for it. */
@@ -281,6 +280,14 @@ export class HookTurn {
 		return this.#state.activeMs > 0 && (!this.#needsProof || this.#isProven) && this.changes.every(isClaimed);
 	}
 
+	get #pollMs(): number {
+		return Math.max(
+			times.turnPollMs,
+			times.turnPollPerNodeMs * this.#peers.list().length,
+			times.turnPollPerFollowerMs * (this.#relayed?.waiting ?? 0),
+		);
+	}
+
 	get #isProven(): boolean {
 		return this.#provenRelease === this.#getHook().release;
 	}
@@ -292,6 +299,11 @@ export class HookTurn {
 	/** Whether a node is silent, and its failure concerns only other releases. It is polled rarely. */
 	#isDormant(seen: SeenNode): boolean {
 		return getSilenceMs(seen) > 0 && seen.activeMs === 0 && !this.#isStoppedBy(seen);
+	}
+
+	#isInTheWay(node: NodeUuid): boolean {
+		const seen = this.#seen.get(node);
+		return seen !== undefined && !this.#isDormant(seen);
 	}
 
 	#record(node: NodeUuid, {activeMs, hasFailed, ticket, release}: TurnState): void {
@@ -312,12 +324,7 @@ export class HookTurn {
 		const limitMs = mustTell || this.#hasNews ? times.followerKeepaliveMs : Infinity;
 		if (!this.isWaiting && [...this.#seen.values()].every(seen => this.#isDormant(seen)))
 			return Math.min(limitMs, this.#seen.size === 0 ? Infinity : times.fallbackMs);
-		const intervalMs = Math.max(
-			times.turnPollMs,
-			times.turnPollPerNodeMs * this.#peers.list().length,
-			times.turnPollPerFollowerMs * (this.#relayed?.waiting ?? 0),
-		);
-		return Math.min(limitMs, this.stoppedBy.length > 0 ? STOPPED_FACTOR * intervalMs : intervalMs);
+		return Math.min(limitMs, (this.stoppedBy.length > 0 ? STOPPED_FACTOR : 1) * this.#pollMs);
 	}
 
 	async #poll(): Promise<void> {
@@ -325,12 +332,9 @@ export class HookTurn {
 		const before = describe();
 		if (this.isWaiting && !this.#peers.canRun()) this.release();
 		const {isWaiting} = this;
-		const replies = await this.#ask(({uuid, answers}) => {
-			const seen = this.#seen.get(uuid);
-			return isWaiting
-				? answers !== false || (seen !== undefined && !this.#isDormant(seen))
-				: seen !== undefined;
-		});
+		const replies = await this.#ask(({uuid, answers}) =>
+			isWaiting ? answers !== false || this.#isInTheWay(uuid) : this.#seen.has(uuid),
+		);
 		if (isWaiting && this.isWaiting && !this.#yieldsTo(replies)) await this.#claimIfNext();
 		if (this.#phase === 'granted' || describe() !== before) this.#changed();
 	}
@@ -362,6 +366,10 @@ export class HookTurn {
 		this.#phase = isTimely && this.#relayed !== null && this.#hasRoom(() => false) ? 'granted' : 'waiting';
 		this.#needsProof =
 			this.#getHook().parallel === undefined && [...this.#seen.values()].some(({activeMs}) => activeMs > 0);
+		if (this.#phase === 'granted' || this.#relayed === null) return;
+		// Claims have collided. The tickets decide once the nodes have seen that the claims are withdrawn.
+		this.#peers.wakeOthers?.(this.#name);
+		this.wake();
 	}
 
 	#hasRoom(isAhead: (node: NodeUuid, state: SeenNode) => boolean): boolean {
@@ -370,23 +378,23 @@ export class HookTurn {
 	}
 
 	/** Updates `#seen` from the selected nodes. @returns Their replies. */
-	async #ask(
-		isSelected: (node: Pick<Member, 'uuid' | 'answers'>) => boolean,
-		claim?: TurnState,
-	): Promise<readonly TurnState[]> {
+	async #ask(isSelected: (node: TurnNode) => boolean, claim?: TurnState): Promise<readonly TurnState[]> {
 		const {list, ask, canRun, tasks} = this.#peers;
 		const nodes = list();
 		// Right after a start, the list is still empty.
 		for (const node of canRun() ? this.#seen.keys() : [])
 			if (!nodes.some(({uuid}) => uuid === node) && !this.#relayedNodes.has(node)) this.#seen.delete(node);
 		const replies = new Map<NodeUuid, TurnState>();
-		const update = async ({uuid}: Pick<Member, 'uuid'>): Promise<void> => {
+		let hasEnded = false;
+		const update = async ({uuid}: TurnNode): Promise<void> => {
 			const askedMs = this.#now();
 			const request = ask(uuid, this.#name, claim).catch((error: unknown) => {
 				if (error instanceof HekafsError) return null;
 				throw error;
 			});
 			const reply = await withTimeout(request, times.turnRequestMs, () => null, tasks.clock);
+			// The late result of a node that was off could be older than that of a later request.
+			if (hasEnded) return;
 			const last = this.#seen.get(uuid);
 			if (reply !== null) replies.set(uuid, reply);
 			// A claim that has arrived meanwhile can be newer than the reply.
@@ -396,7 +404,11 @@ export class HookTurn {
 				this.#seen.set(uuid, ageNode(last, this.#now()));
 			else this.#seen.delete(uuid);
 		};
-		await Promise.all(nodes.filter(isSelected).map(update));
+		const selected = nodes.filter(isSelected);
+		const isAwaited = selected.map(({uuid, isOff}) => isOff !== true || this.#isInTheWay(uuid));
+		const updates = selected.map(update);
+		await Promise.race([Promise.all(updates), Promise.all(updates.filter((_, i) => isAwaited[i]))]);
+		hasEnded = true;
 		if (this.#peers.relay !== undefined)
 			for (const [node, state] of await this.#askRelay()) replies.set(node, state);
 		for (const {release, isCurrent, lost = []} of this.isWaiting ? replies.values() : []) {

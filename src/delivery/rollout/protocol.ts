@@ -1,6 +1,5 @@
 /** What members tell each other about their hooks and their followers. */
 import * as z from 'zod';
-import {lostNodesSchema} from './hook-turn.ts';
 import {sanitizeText} from '../../membership/decode.ts';
 import {counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
@@ -10,8 +9,12 @@ const MAX_REASON_CHARS = 500;
 // Control characters from a peer must not reach logs or terminals.
 export const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));
 export const pathSchema = z.string().transform(assumeBytePath);
+/** Whether the reply may wait for complete results; see long-poll.ts. HekaFS 0.6.0 ignores it. */
+export const mayWaitSchema = z.boolean().optional();
+/** A hook to run on demand, and whether to ignore that its rollout is stopped. */
+export const hookRunSchema = z.object({hook: z.string(), isForced: z.boolean()});
 export const hookResultsSchemas = {
-	request: z.object({id: z.string(), path: pathSchema.optional()}),
+	request: z.object({id: z.string(), path: pathSchema.optional(), mayWait: mayWaitSchema}),
 	reply: z.object({
 		isComplete: z.boolean(),
 		/** Why the results may lack a hook. */
@@ -39,14 +42,27 @@ export const hookResultsSchemas = {
 };
 export type HookResultsReply = z.output<typeof hookResultsSchemas.reply>;
 
+/** A node that has not responded since its run began or failed, with the releases that its failure stops. */
+const lostNodeSchema = z.object({node: nodeUuidSchema, releases: z.array(z.string()).readonly()});
+export type LostNode = z.output<typeof lostNodeSchema>;
+export const lostNodesSchema = z.array(lostNodeSchema).readonly();
+
+/** What a node tells the others about one hook. */
 export const turnSchema = z.object({
+	/** The longest time for which the node may still start or run the hook; 0 if it is not active. */
 	activeMs: z.number().min(0),
+	/** Whether the last run has failed or was interrupted. */
 	hasFailed: z.boolean(),
+	/** The node's place in the queue; 0 if it has none. */
 	ticket: counterSchema,
+	/** The node's files; see `identifyRelease`. */
 	release: z.string().optional(),
+	/** Whether the hook has succeeded on that release, and has nothing to do. */
 	isCurrent: z.boolean().optional(),
+	/** For the nodes that were down at the time. */
 	lost: lostNodesSchema.optional(),
 });
+export type TurnState = z.output<typeof turnSchema>;
 
 /** The part of a node, usually a follower, in the rollouts of a hook. */
 const turnRecordSchema = z.object({
@@ -72,7 +88,7 @@ export const followerQuestionSchema = z.object({
 	/** `transaction`: `id` is a transaction's, and only its changes count. `files`: the hooks do not matter. */
 	kind: z.enum(['transaction', 'content', 'files']),
 	path: pathSchema,
-	run: z.object({hook: z.string(), isForced: z.boolean()}).optional(),
+	run: hookRunSchema.optional(),
 	/** Default: all followers. */
 	only: nodeUuidSchema.optional(),
 });

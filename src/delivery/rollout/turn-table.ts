@@ -5,8 +5,8 @@
  * other's hook, they share it only while the other has a change in the common files. So a follower neither learns of, nor
  * stops, a rollout of only files outside its grant.
  */
-import {type TurnRecord} from './protocol.ts';
-import {type RelayedTurns, type TurnState} from './hook-turn.ts';
+import {type TurnRecord, type TurnState} from './protocol.ts';
+import {type RelayedTurns} from './hook-turn.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {times} from '../../system/times.ts';
 import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
@@ -53,6 +53,8 @@ interface StoredTurn extends TurnRecord {
 	readonly audience: string;
 	/** The releases that its failure stops once it is silent. Owners differ on a follower without root, and so do releases. */
 	readonly releases: Set<string | undefined>;
+	/** Whether this is a follower that may be waiting, and has not been woken since this record. */
+	needsWake: boolean;
 }
 
 /** A node that falls silent during its run has failed on that release, and delays no other. */
@@ -70,7 +72,15 @@ const ageTurn = (
 	return {activeMs, hasFailed, ticket: silenceMs < times.turnClaimMs ? ticket : 0};
 };
 
+/** Whether a node has just succeeded, or withdrawn its claim. */
+const makesRoom = (before: TurnState | undefined, {isCurrent, release, ticket}: TurnState): boolean =>
+	isCurrent === true
+		? before?.isCurrent !== true || before.release !== release
+		: ticket > 0 && (before?.activeMs ?? 0) > 0;
+
 export class TurnTable {
+	/** Called when a node may have made room, with the waiting followers that share its rollout. */
+	onRoom: (hook: string, followers: readonly NodeUuid[]) => void = () => undefined;
 	readonly #now: () => number;
 	readonly #isValid: (grant: string) => boolean;
 	/** By hook and node. */
@@ -99,10 +109,20 @@ export class TurnTable {
 		const isSameRun = before !== undefined && before.state.release === state.release;
 		const releases = isSameRun ? before.releases : new Set([state.release]);
 		const turns = this.#hooks.get(hook) ?? new Map<NodeUuid, StoredTurn>();
-		this.#hooks.set(
-			hook,
-			turns.set(node, {...record, heardMs, releases, audience: JSON.stringify([scope, readable, changes])}),
-		);
+		const audience = JSON.stringify([scope, readable, changes]);
+		const needsWake = grant !== undefined && state.activeMs === 0 && state.isCurrent !== true;
+		this.#hooks.set(hook, turns.set(node, {...record, heardMs, releases, audience, needsWake}));
+		if (makesRoom(before?.state, state)) {
+			// After a success the node has no changes, so only its former record shows who has waited for it.
+			const waiting = [...turns.values()].filter(
+				each => each.needsWake && each.node !== node && sharesRollout(each, before ?? record),
+			);
+			for (const each of waiting) each.needsWake = false;
+			this.onRoom(
+				hook,
+				waiting.map(each => each.node),
+			);
+		}
 		return true;
 	}
 

@@ -34,6 +34,7 @@ const startHooks = (t: ExecutionContext, firstLine: string) => {
 		tasks,
 		relay: async () => Promise.resolve({states: [], waiting: 0}),
 		changed: () => undefined,
+		answered: () => undefined,
 		setStatus: status => (state.status = status),
 		mountChanged,
 		getMount: () => state.view,

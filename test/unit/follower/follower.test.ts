@@ -141,7 +141,7 @@ test('a follower switches to a replaced credential, runs no hook for that, and w
 	follower.replace(await member.createGrant({name: 'new', read: ['web']}));
 	await waitUntil(t, async () => (await describe()) === 'new@m retrying,ready; old@m ');
 	const claim = {activeMs: 0, hasFailed: false, ticket: 0};
-	const {states} = (await member.followers.relay('fails', claim, {
+	const {states} = (await member.followers.turns.relay('fails', claim, {
 		patterns: ['web/*'],
 		parallel: 1,
 		changes: [assumeBytePath('web/key')],

@@ -2,8 +2,9 @@
 import test from 'ava';
 import {createHookReporter, type HookReport} from '../../../../src/delivery/rollout/hook-reports.ts';
 import {FollowerService} from '../../../../src/delivery/feed/follower-service.ts';
+import {identifyFollower} from '../../../../src/delivery/feed/protocol.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
-import {TaskRunner} from '../../../../src/system/util/tasks.ts';
+import {TaskEvent, TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {toPaths} from '../../../support/follower-trees.ts';
 
@@ -38,6 +39,7 @@ const deploy = async (
 		getResults: () => ({isComplete: true, results: []}),
 		getTurn: () => null,
 		listVanished: () => [],
+		commits: {completed: new TaskEvent()},
 	};
 	const reports: HookReport[] = [];
 	const waiting = createHookReporter(
@@ -82,5 +84,24 @@ test('a purge names the holders of an expired grant', async t => {
 		listSilencesMs: () => [],
 	} as never);
 	t.deepEqual(await followers.listUnpurged(toPaths('web/key')[0]!), ['the holders of the expired grant web']);
+	await tasks.stop();
+});
+
+test('a long poll for followers ends when the last of them has answered', async t => {
+	const clock = new FakeClock();
+	const tasks = new TaskRunner(clock, () => undefined);
+	const followers = new FollowerService({tasks} as never);
+	const listed = ['a', 'b'].map(instance => ({...FOLLOWER, id: identifyFollower('g', 'm', instance)}));
+	Object.assign(followers.hub, {list: async () => Promise.resolve(listed)});
+	let hasEnded = false;
+	void followers.listOwn({mayWait: true}).then(() => (hasEnded = true));
+	for (const instance of ['a', 'b']) {
+		await clock.advance(1);
+		t.false(hasEnded);
+		const report = {instance, answers: [{id: '1', answer: FAILED.answer}]};
+		followers.handlers['/v1/grant/report'](report as never, {grant: {id: 'g'}, machine: 'm'} as never);
+	}
+	await clock.advance(1);
+	t.true(hasEnded);
 	await tasks.stop();
 });

@@ -9,7 +9,7 @@ import {type NodeUuid} from '../../../../src/membership/ids.ts';
 import {decodeItems} from '../../../../src/store/batch/format.ts';
 import {collectContent, DirectoryReader, type TreeEntry} from '../../../../src/store/tree/reader.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
-import {TaskRunner} from '../../../../src/system/util/tasks.ts';
+import {TaskEvent, TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {sleep} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {makeScratch, toPaths} from '../../../support/follower-trees.ts';
@@ -107,6 +107,7 @@ const deploy = async (
 			getResults: () => ({isComplete: true, results: []}),
 			getTurn: () => null,
 			listVanished: () => [],
+			commits: {completed: new TaskEvent()},
 		};
 		const followers = {list: hub.list.bind(hub), hasExpired: () => false, mayBeFailingOver: () => false};
 		const line = (text: string): void => {

@@ -2,7 +2,10 @@
 import test from 'ava';
 import {type PeerReply} from '../../../../src/cluster/api/peer-endpoints.ts';
 import {createHookReporter, type HookReport} from '../../../../src/delivery/rollout/hook-reports.ts';
+import {POLL_MS} from '../../../../src/delivery/rollout/long-poll.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
+import {TaskEvent} from '../../../../src/system/util/tasks.ts';
+import {sleep} from '../../../../src/system/util/wait.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
 import {createPeerClient, NODE_A, NODE_B, startNode} from '../../../support/http-node.ts';
 
@@ -19,6 +22,7 @@ const query = async (port: number): Promise<readonly HookReport[]> => {
 			getResults: () => ({isComplete: true, results: [], warning: undefined}),
 			getTurn: () => null,
 			listVanished: () => [],
+			commits: {completed: new TaskEvent()},
 		},
 	).awaitHooks(
 		{path, timeoutMs: 10_000, failsFast: false},
@@ -36,6 +40,7 @@ test('a peer reports on the present content of a path', async t => {
 		deployments: createHookReporter(NODE_A, () => [], await createPeerClient(0), {
 			getTurn: () => null,
 			listVanished: () => [],
+			commits: {completed: new TaskEvent()},
 			getResults: request => ({
 				isComplete: true,
 				results: [{hook: 'h', problem: `${request.isQuery} ${request.path}`}],
@@ -68,7 +73,12 @@ const waitForRollout = async (
 		NODE_B,
 		() => [{uuid: NODE_A, addresses: [], connected: true, answers: true}],
 		{sendOnce: async () => Promise.resolve(replyA(clock.now() - startMs) as never)},
-		{getResults: () => replyB(clock.now() - startMs), getTurn: () => null, listVanished: () => []},
+		{
+			getResults: () => replyB(clock.now() - startMs),
+			getTurn: () => null,
+			listVanished: () => [],
+			commits: {completed: new TaskEvent()},
+		},
 		clock,
 	).awaitHooks(
 		{id: '1', timeoutMs: TIMEOUT_MS, failsFast: false, node},
@@ -123,7 +133,12 @@ test('waits for a follower whose member has just failed, but not once it has had
 			NODE_B,
 			() => [],
 			{sendOnce: () => t.fail()},
-			{getResults: () => finish(null), getTurn: () => null, listVanished: () => []},
+			{
+				getResults: () => finish(null),
+				getTurn: () => null,
+				listVanished: () => [],
+				commits: {completed: new TaskEvent()},
+			},
 			clock,
 			{
 				list: async () => Promise.resolve(getMs() >= returnsAtMs ? [follower as never] : []),
@@ -144,4 +159,47 @@ test('waits for a follower whose member has just failed, but not once it has had
 	t.deepEqual(await waitWithFollower(0), ['ok', 'failed']);
 	t.deepEqual(await waitWithFollower(4900), ['ok', 'failed']);
 	t.deepEqual(await waitWithFollower(6000), ['ok']);
+});
+
+const END_MS = 2.25 * POLL_MS;
+
+/** Waits for two members whose hooks end at END_MS. Returns the results, the duration and the requests to NODE_A. */
+const waitForPeer = async (peer: 'up' | '0.6.0' | 'off' | 'back') => {
+	const clock = new FakeClock();
+	const [startMs, completed] = [clock.now(), new TaskEvent()];
+	const getResults = (): Reply => (clock.now() - startMs < END_MS ? queue() : finish(null));
+	const hooks = {getResults, getTurn: () => null, listVanished: () => [], commits: {completed}};
+	clock.after(END_MS, completed.emit);
+	const outcome = {results: [] as string[], requests: 0, ms: 0};
+	const isOff = peer === 'off' || peer === 'back';
+	const client = {
+		async sendOnce(_peer: unknown, _path: unknown, body: unknown): Promise<never> {
+			outcome.requests++;
+			if (peer === 'off') await sleep(clock, TIMEOUT_MS);
+			return reporter.getHookResults({id: '1', ...(peer !== '0.6.0' && (body as object))}) as never;
+		},
+	};
+	const reporter = createHookReporter(
+		NODE_B,
+		() => [{uuid: NODE_A, answers: !isOff, isOff}],
+		client,
+		hooks,
+		clock,
+	);
+	const line = (text: string): void => void outcome.results.push((JSON.parse(text) as HookReport).result);
+	const waiting = reporter
+		.awaitHooks({id: '1', timeoutMs: TIMEOUT_MS}, {line, signal: new AbortController().signal})
+		.then(() => (outcome.ms = clock.now() - startMs));
+	await clock.settled(waiting, 3 * TIMEOUT_MS);
+	return outcome;
+};
+
+test('the wait ends with the last hook, and polls a member of 0.6.0 no more often than others', async t => {
+	t.deepEqual(await waitForPeer('up'), {results: ['ok', 'ok'], requests: 3, ms: END_MS});
+	t.deepEqual(await waitForPeer('0.6.0'), {results: ['ok', 'ok'], requests: 4, ms: 3 * POLL_MS});
+});
+
+test('a member that is off does not prolong the wait, but is awaited if it has just returned', async t => {
+	t.like(await waitForPeer('off'), {results: ['ok', 'down'], ms: END_MS});
+	t.like(await waitForPeer('back'), {results: ['ok', 'ok'], ms: END_MS});
 });
