@@ -45,7 +45,8 @@ export interface ClusterDependencies extends Omit<
 	readonly grantLog: MemberLog & ReadLog;
 	readonly listGrantExpiries: () => StatusReport['grantExpiries'];
 	/** Call it only after the assembly. */
-	readonly getFollowers: () => KnownFollowers & {
+	readonly getFollowers: () => {
+		readonly known: KnownFollowers;
 		readonly turns: Required<Pick<TurnPeers, 'relay' | 'wakeOthers'>>;
 	};
 	/** Returns undefined until the overlay is mounted. */
@@ -167,9 +168,9 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		readLog: dependencies.grantLog,
 	});
 	const followers: KnownFollowers = {
-		list: async (...request) => dependencies.getFollowers().list(...request),
-		hasExpired: id => dependencies.getFollowers().hasExpired(id),
-		mayBeFailingOver: path => dependencies.getFollowers().mayBeFailingOver(path),
+		list: async (...request) => dependencies.getFollowers().known.list(...request),
+		hasExpired: id => dependencies.getFollowers().known.hasExpired(id),
+		mayBeFailingOver: path => dependencies.getFollowers().known.mayBeFailingOver(path),
 	};
 	const handlers: Omit<RouteHandlers, 'grants' | 'followers'> = {
 		...repair,

@@ -176,7 +176,7 @@ export class Components {
 		const lower = {...given, ...controlPlane, discovery, gluster, client, node, store};
 		this.repair = assembleRepair({
 			...lower,
-			purgeFollowers: async path => this.grants.followers.listUnpurged(path),
+			purgeFollowers: async path => this.grants.followers.known.listUnpurged(path),
 		});
 		const grantLog: MemberLog & ReadLog = {
 			lines: () => this.grants.auditLog.lines(),

@@ -98,11 +98,11 @@ export class SimulatedConsumers {
 			async () => new Promise(() => undefined),
 		);
 		shared.source.onCommit(commit => this.hooks.addCommit(commit));
-		wrap(this.hooks.commits, 'recordScan', recordScan => (hooks, files) => {
-			const state = new Map([...files].map(([path, {size}]) => [path, size]));
+		wrap(this.hooks.commits, 'recordScan', recordScan => (hooks, scan) => {
+			const state = new Map([...scan.files].map(([path, {size}]) => [path, size]));
 			onScan(state);
 			this.scanned = state;
-			recordScan(hooks, files);
+			recordScan(hooks, scan);
 		});
 	}
 

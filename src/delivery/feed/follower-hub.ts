@@ -182,7 +182,7 @@ export class FollowerHub {
 	sendHeartbeat(id: NodeUuid): void {
 		const stream = this.#followers.get(id)?.stream;
 		if (stream === undefined) return;
-		stream.needsHeartbeat ||= this.#options.hasQuorum() && !stream.feed.isFailing;
+		stream.needsHeartbeat ||= this.#options.source.getMount() !== undefined && !stream.feed.isFailing;
 		stream.wake();
 	}
 

@@ -13,7 +13,7 @@ import {compileGlobs} from '../../system/util/globs.ts';
 import {limitDutyCycle, type Task, type TaskRunner} from '../../system/util/tasks.ts';
 import {mergeCalls} from '../../system/util/wait.ts';
 import {CommitResults} from '../rollout/commit-results.ts';
-import {type HookResultsReply, type TurnState} from '../rollout/protocol.ts';
+import {type FollowerQuestion, type HookResultsReply, type TurnState} from '../rollout/protocol.ts';
 import {type HookTreeScan, ReplacementDetector, scanTree} from './hook-scan.ts';
 import {decodePath} from './hook-schedule.ts';
 import {HookTreeReader} from './hook-tree.ts';
@@ -55,7 +55,7 @@ interface HookResultsRequest {
 	/** Whether to report on the present content of the path instead of a transaction. */
 	readonly isQuery?: boolean;
 	/** A hook to run on demand at the first request with this ID. */
-	readonly run?: {readonly hook: string; readonly isForced: boolean} | undefined;
+	readonly run?: FollowerQuestion['run'];
 }
 
 interface TurnRequest {

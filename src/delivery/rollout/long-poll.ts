@@ -3,20 +3,14 @@
  * interval, and the next request follows at the end of that interval. Complete results thus arrive at once, and a member
  * of 0.6.0, which never delays a reply, gets no more requests than any other.
  */
-import {type TaskEvent} from '../../system/util/tasks.ts';
-import {type Clock, sleep, withTimeout} from '../../system/util/wait.ts';
+import {type TaskEvent, waitForEvent} from '../../system/util/tasks.ts';
+import {type Clock, sleep} from '../../system/util/wait.ts';
 
 export const POLL_MS = 200;
 
 /** Waits until a condition holds after an event, for at most POLL_MS. */
 export const delayReply = async (clock: Clock, event: TaskEvent, isReady: () => boolean): Promise<void> => {
-	if (isReady()) return;
-	const ready = Promise.withResolvers<null>();
-	const unsubscribe = event.subscribe(() => {
-		if (isReady()) ready.resolve(null);
-	});
-	await withTimeout(ready.promise, POLL_MS, () => null, clock);
-	unsubscribe();
+	if (!isReady()) await waitForEvent(event, isReady, POLL_MS, clock);
 };
 
 /** Returns a function that calls `poll` no sooner than POLL_MS after the start of the previous call. */

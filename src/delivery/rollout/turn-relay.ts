@@ -1,5 +1,6 @@
 /** A member's part in the turns of followers: it stores their states on all members, and wakes the nodes that wait. */
 import {type NodeUuid} from '../../membership/ids.ts';
+import {type TreeSource} from '../../store/watch/source.ts';
 import {DisclosedError} from '../../system/errors.ts';
 import {type TaskRunner} from '../../system/util/tasks.ts';
 import {sleep} from '../../system/util/wait.ts';
@@ -16,7 +17,7 @@ const BATCH_MAX = 500;
 export interface TurnRelayOptions {
 	readonly self: NodeUuid;
 	readonly tasks: TaskRunner;
-	readonly hasQuorum: () => boolean;
+	readonly source: Pick<TreeSource, 'getMount'>;
 	/** Returns the grants that are neither revoked nor expired. */
 	readonly listGrants: () => ReadonlyArray<{readonly id: string}>;
 	/** Lists the other members that may be up. */
@@ -46,7 +47,7 @@ export class TurnRelay {
 	 * @throws DisclosedError HEKAFS_MOUNT_LOST or HEKAFS_BUSY
 	 */
 	async addFollowerTurn(record: TurnRecord, parallel: number | undefined): Promise<RelayedTurns> {
-		if (!this.#options.hasQuorum()) throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
+		if (this.#options.source.getMount() === undefined) throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
 		if (!this.#turns.add(record)) throw new DisclosedError('HEKAFS_BUSY', 'the grant has too many hooks');
 		await this.#replicate(record);
 		return this.#turns.find(record, parallel);

@@ -11,12 +11,12 @@ import {pollUntil} from '../../../src/system/util/wait.ts';
 import {makeScratch} from '../../support/follower-trees.ts';
 import {NODE_A} from '../../support/http-node.ts';
 
-const startHooks = (t: ExecutionContext, firstLine: string) => {
+const startHooks = (t: ExecutionContext, firstLine: string, delay = 0) => {
 	const directory = makeScratch(t);
 	for (const name of ['hooks.d', 'web']) fs.mkdirSync(join(directory, name), 0o755);
 	fs.writeFileSync(
 		join(directory, 'hooks.d/reload'),
-		`${firstLine}\n# hekafs-paths: web/*\n# hekafs-delay: 0\ncat ${directory}/web/conf >>${directory}/runs\n`,
+		`${firstLine}\n# hekafs-paths: web/*\n# hekafs-delay: ${delay}\ncat ${directory}/web/conf >>${directory}/runs\n`,
 		{mode: 0o755},
 	);
 	const state = {view: {revision: 0}, logged: [] as string[], status: [] as readonly object[]};
@@ -69,6 +69,14 @@ test('a follower runs its hook after a rollback that was faster than its scan', 
 	for (const content of ['bad\n', 'good\n']) receive(content);
 	t.deepEqual(await ask('rollback'), [{hook: 'reload', problem: null}]);
 	t.is(readRuns(), 'good\ngood\n');
+});
+
+test("a follower runs its hook for a deployment without the hook's delay", async t => {
+	const {hooks, receive, ask} = startHooks(t, '#!/bin/sh', 3600);
+	await hooks.load();
+	receive('deployed\n');
+	hooks.onDeployment();
+	t.deepEqual(await ask('deployment'), [{hook: 'reload', problem: null}]);
 });
 
 test('a hook that a follower cannot load fails a question that arrives before the loading', async t => {

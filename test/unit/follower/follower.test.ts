@@ -151,7 +151,10 @@ test('a follower switches to a replaced credential, runs no hook for that, and w
 	await member.revoke('old');
 	// The answer is complete once the hooks have nothing left to do for the file.
 	const question = {id: 'q', kind: 'content', path: assumeBytePath('web/key')} as const;
-	await waitUntil(t, async () => (await member.followers.list(question))[0]?.answer?.isComplete === true);
+	await waitUntil(
+		t,
+		async () => (await member.followers.known.list(question))[0]?.answer?.isComplete === true,
+	);
 	t.deepEqual([follower.read(), follower.getInode()], [WEB, inode]);
 	t.is(fs.readFileSync(`${scratch}/runs`, 'utf8').match(/works/g)!.length, 1);
 });

@@ -1,8 +1,7 @@
-/** A deployment right after a follower's member has failed, in simulated time. */
+/** Listing followers, mostly right after their member has failed, in simulated time. */
 import test from 'ava';
 import {createHookReporter, type HookReport} from '../../../../src/delivery/rollout/hook-reports.ts';
-import {FollowerService} from '../../../../src/delivery/feed/follower-service.ts';
-import {identifyFollower} from '../../../../src/delivery/feed/protocol.ts';
+import {FollowerList} from '../../../../src/delivery/rollout/follower-list.ts';
 import {HekafsError} from '../../../../src/system/errors.ts';
 import {TaskEvent, TaskRunner} from '../../../../src/system/util/tasks.ts';
 import {FakeClock} from '../../../support/fake-clock.ts';
@@ -26,15 +25,17 @@ const deploy = async (
 		peer === 'failed'
 			? Promise.reject(new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no response'))
 			: {followers: clock.now() - startMs >= returnsAtMs ? [FAILED] : before};
-	const followers = new FollowerService({
-		source: {onCommit: () => undefined},
-		tasks,
-		listExpiredGrants: () => (clock.now() - startMs < expiresAtMs ? [] : [{id: 'g'}]),
-		listGrants: () => (clock.now() - startMs < expiresAtMs ? [{id: 'g', read: toPaths('web')}] : []),
-		listPeers: () => ['failed', 'other'],
-		listSilencesMs: () => [],
-		client: {sendOnce},
-	} as never);
+	const followers = new FollowerList(
+		{
+			tasks,
+			listExpiredGrants: () => (clock.now() - startMs < expiresAtMs ? [] : [{id: 'g'}]),
+			listGrants: () => (clock.now() - startMs < expiresAtMs ? [{id: 'g', read: toPaths('web')}] : []),
+			listPeers: () => ['failed', 'other'],
+			listSilencesMs: () => [],
+			client: {sendOnce},
+		} as never,
+		async () => Promise.resolve([]),
+	);
 	const hooks = {
 		getResults: () => ({isComplete: true, results: []}),
 		getTurn: () => null,
@@ -76,13 +77,15 @@ test('a deployment does not fail on a follower whose grant expires during its ho
 
 test('a purge names the holders of an expired grant', async t => {
 	const tasks = new TaskRunner(new FakeClock(), () => undefined);
-	const followers = new FollowerService({
-		source: {onCommit: () => undefined},
-		tasks,
-		listGrants: () => [],
-		listExpiredGrants: () => ['web', 'db'].map(name => ({name, read: toPaths(name)})),
-		listSilencesMs: () => [],
-	} as never);
+	const followers = new FollowerList(
+		{
+			tasks,
+			listGrants: () => [],
+			listExpiredGrants: () => ['web', 'db'].map(name => ({name, read: toPaths(name)})),
+			listSilencesMs: () => [],
+		} as never,
+		async () => Promise.resolve([]),
+	);
 	t.deepEqual(await followers.listUnpurged(toPaths('web/key')[0]!), ['the holders of the expired grant web']);
 	await tasks.stop();
 });
@@ -90,16 +93,14 @@ test('a purge names the holders of an expired grant', async t => {
 test('a long poll for followers ends when the last of them has answered', async t => {
 	const clock = new FakeClock();
 	const tasks = new TaskRunner(clock, () => undefined);
-	const followers = new FollowerService({tasks} as never);
-	const listed = ['a', 'b'].map(instance => ({...FOLLOWER, id: identifyFollower('g', 'm', instance)}));
-	Object.assign(followers.hub, {list: async () => Promise.resolve(listed)});
+	const listed = ['a', 'b'].map(id => ({...FOLLOWER, id}) as never);
+	const followers = new FollowerList({tasks} as never, async () => Promise.resolve(listed));
 	let hasEnded = false;
 	void followers.listOwn({mayWait: true}).then(() => (hasEnded = true));
-	for (const instance of ['a', 'b']) {
+	for (const id of ['a', 'b']) {
 		await clock.advance(1);
 		t.false(hasEnded);
-		const report = {instance, answers: [{id: '1', answer: FAILED.answer}]};
-		followers.handlers['/v1/grant/report'](report as never, {grant: {id: 'g'}, machine: 'm'} as never);
+		followers.noteAnswer(id as never);
 	}
 	await clock.advance(1);
 	t.true(hasEnded);
