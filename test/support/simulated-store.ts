@@ -19,7 +19,6 @@ import {BarrierWatcher} from '../../src/store/transaction/barrier-watcher.ts';
 import {type TransactionOutcome, Transactions} from '../../src/store/transaction/transactions.ts';
 import {Changes} from '../../src/store/watch/changes.ts';
 import {HekafsError} from '../../src/system/errors.ts';
-import {HekafsError} from '../../src/system/errors.ts';
 import {type BytePath} from '../../src/system/util/byte-path.ts';
 import {type CoalescingClock} from '../../src/system/util/coalescing-clock.ts';
 import {TaskEvent, type TaskRunner, type TaskSchedule} from '../../src/system/util/tasks.ts';

@@ -41,7 +41,7 @@ const rollOut = async (seed: number, {parallel, last, isMixed = false}: Variant)
 			{
 				self,
 				tasks,
-				hasQuorum: () => true,
+				source: {getMount: () => ({})},
 				listGrants: () => [{id: 'g'}],
 				listPeers: () => up.filter(id => id !== self),
 				client: {
