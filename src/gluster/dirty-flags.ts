@@ -241,6 +241,9 @@ export const blameUnfinishedWrites = async (brick: string, clientNames: readonly
 /** While the brick is running, a younger file may still be being created. */
 export const RUNNING_MIN_AGE_MS = 10_000;
 
+/** A brick's start waits for a check of every file. On a stalled disk, each check occupies a thread of libuv's pool. */
+const CONCURRENT_CHECKS = 8;
+
 const createHandle = async (brick: string, file: Buffer, gfid: string): Promise<boolean> => {
 	const handle = getHandlePath(brick, gfid);
 	await mkdir(dirname(handle), {recursive: true, mode: 0o700});
@@ -256,6 +259,7 @@ export const mayBePartialCreate = async (file: Buffer): Promise<boolean> => {
 
 /** Repairs one partially created file. Returns whether it needed repair. */
 const repairPartialCreate = async (brick: string, file: Buffer, minAgeMs: number): Promise<boolean> => {
+	// Again, because the repair of another link may have created the handle.
 	if (!(await mayBePartialCreate(file))) return false;
 	const found = await lstat(file).catch(() => undefined);
 	if (found === undefined || Date.now() - found.ctimeMs < minAgeMs) return false;
@@ -301,7 +305,13 @@ export const repairPartialCreates = async (
 ): Promise<number> => {
 	let repaired = await removeOrphanedHandles(brick, minAgeMs);
 	for await (const {path: directory, entries} of walkDirectories(brick, {inspected}))
-		for (const {name} of entries)
-			if (await repairPartialCreate(brick, entryPath(directory, name), minAgeMs)) repaired++;
+		for (let first = 0; first < entries.length; first += CONCURRENT_CHECKS) {
+			const files = entries
+				.slice(first, first + CONCURRENT_CHECKS)
+				.map(({name}) => entryPath(directory, name));
+			const areSuspect = await Promise.all(files.map(mayBePartialCreate));
+			for (const file of files.filter((_, i) => areSuspect[i]))
+				if (await repairPartialCreate(brick, file, minAgeMs)) repaired++;
+		}
 	return repaired;
 };
