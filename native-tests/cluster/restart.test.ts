@@ -1,5 +1,7 @@
 /** Replacing each hekafsd of a cluster, by a reload or after a crash, is invisible to clients. */
 import {runHfsConfig, ROOT, waitForSentinel, Cluster} from '../support/cluster/cluster.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
+import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {KILL_TOLERANT_ENV} from '../support/clients/python.ts';
@@ -67,5 +69,36 @@ soakTest(
 			[user, holder, contender].map(program => program.output()),
 			['open\none\ntwo\n', 'held\n', 'tries\n'],
 		);
+	},
+);
+
+soakTest(
+	[...LAB, 'gluster'],
+	'a restarted server resumes its mirror, and reads what it has missed',
+	async t => {
+		await using cluster = await Cluster.startServing(3, 3, {hostEnv: {h1: {DEBUG: 'hekafs:mirror'}}});
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		const readUntilMirrored = async (expected: string): Promise<unknown> =>
+			readUntilMirrorServes(h1, async () => t.is(await h1.shell(`cd ${ROOT}/d; cat own moved/f`), expected));
+		const restart = async (whileDown: () => Promise<unknown>, expected: string): Promise<boolean> => {
+			await stopHekafsd(cluster.daemon(h1));
+			await whileDown();
+			await cluster.start(h1);
+			await readUntilMirrored(expected);
+			return cluster.daemon(h1).output().includes('resumed without a scan');
+		};
+		// Only a tree of 200 entries is resumed.
+		await h1.shell(
+			`cd ${ROOT}; mkdir d d/moved many; echo 1 | tee d/own >d/moved/f; cd many; touch $(seq 200)`,
+		);
+		await readUntilMirrored('1\n1\n');
+		await h1.shell(`echo 2 >${ROOT}/d/own`);
+		const replace = `cd ${ROOT}/d; mv moved old; mkdir new; echo 3 >new/f; mv new moved`;
+		t.true(await restart(async () => h2.shell(replace), '2\n3\n'), cluster.readDaemonOutput(h1));
+		const bypassOverlay = async (): Promise<void> => {
+			await h2.shell('cd /run/hekafs/gen/*/d; echo 4 >moved/f');
+			await runHfsConfig(h2, 'rescan');
+		};
+		t.false(await restart(bypassOverlay, '2\n4\n'), 'the scan stamp has changed');
 	},
 );

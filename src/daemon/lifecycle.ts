@@ -226,6 +226,7 @@ const suspend = async (
 
 const stop = async ({config, components, overlay, listener}: MountedDaemon): Promise<void> => {
 	const {node, loop, gluster, discovery, store, repair, cluster, inotifyReplay} = components;
+	const saveResumePoint = store.beginResumePoint();
 	await stopComponents(log, {
 		'the transactions': () => store.transactions.stop(),
 		'the hooks': () => cluster.plugins.stopHooks(),
@@ -244,6 +245,7 @@ const stop = async ({config, components, overlay, listener}: MountedDaemon): Pro
 		'the hints': () => store.changes.hints.stop(),
 		'the history': () => store.history.stop(),
 		'the announcement': () => store.leases?.stop(),
+		'the resume point': saveResumePoint,
 		// Not earlier, because the overlay needs some jobs until it is unmounted. A job may hang in the mount, so nothing waits.
 		'the remaining tasks': () => void node.tasks.stop(),
 		'the private mount': () => node.current?.end(),

@@ -20,6 +20,12 @@ import {type KeyedMembers} from './members.ts';
 import {type Batches} from './mirror/batches.ts';
 import {DirtyQueue} from './mirror/dirty-queue.ts';
 import {Mirror, type ClusterNode, type MirrorOptions, type MirrorOverlay} from './mirror/mirror.ts';
+import {
+	haveServersKeptRunning,
+	type ResumePoint,
+	saveResumePoint,
+	takeResumePoint,
+} from './mirror/resume-point.ts';
 import {ClusterClock, type ClusterClockOptions} from './history/clock.ts';
 import {History, type HistoryOptions} from './history/history.ts';
 import {readFreeBytes} from './history/space.ts';
@@ -95,6 +101,8 @@ export class Store {
 	leases: Leases | undefined;
 	readonly #options: StoreOptions;
 	#overlay: StoreOverlay | undefined;
+	/** Until `attach`. */
+	#resumePoint: ResumePoint | undefined;
 	readonly #bindWriters = createWritersBinder(
 		() => this.#overlay?.leases.trackStampRequest(),
 		() => this.#options.node.ports.gate.isHealed,
@@ -116,13 +124,16 @@ export class Store {
 			options.discovery.members().flatMap(({uuid, answers}) => (answers === false ? [] : [uuid]));
 		this.history = this.#createHistory();
 		this.inodeFinder = new InodeFinder(this.history);
+		this.#resumePoint = takeResumePoint(getMirrorDirectory(settings.state));
 		this.journal = new Journal({
+			saved: this.#resumePoint?.journals,
+			onPastRecords: (from, records) => onRecords(from, records, false),
 			node,
 			counter: this.counter,
 			overlay: () => this.#overlay,
 			clockOffsetMs: () => this.history.clock.measureOffsetMs(),
 			onRecords: (from, records, areNew) => {
-				this.changes.addJournaled(from, records, areNew);
+				this.changes.addJournaled(from, records, areNew || this.journal.isResumed);
 				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) {
 					this.#overlay?.forgetRecentFiles();
@@ -221,7 +232,17 @@ export class Store {
 			awaitBarrier: async path => this.barriers.wait(path),
 			readBasis: async () => this.leases!.readBasis(),
 			readJournals: async isExact => (isExact ? journal.readToEnd() : journal.readIfTouched()),
+			resumePoint: this.#resumePoint,
+			mayResume: async (point, set) =>
+				journal.isResumed &&
+				haveServersKeptRunning(
+					point,
+					set,
+					node.self,
+					async server => (await this.quiescer.ask(server, {kind: 'ping'}))?.startedMs,
+				),
 		};
+		this.#resumePoint = undefined;
 		const mirror = (this.mirror = new Mirror(options, overlay, () => node));
 		this.leases = new Leases({
 			node: node.self,
@@ -240,6 +261,26 @@ export class Store {
 			readJournals: async () => journal.readToEnd(),
 			log,
 		});
+	}
+
+	/**
+	 * Call at shutdown, while the gate is still open.
+	 * @returns A function that saves a resume point if that is possible. Call it after the overlay and the journal have
+	 *   stopped. It throws as `saveResumePoint`.
+	 */
+	beginResumePoint(): () => Promise<void> {
+		const [saveMirror, inSyncMs] = [this.mirror?.beginSave(), this.history.clock.now()];
+		return async () => {
+			// The positions are taken first, so that the mirror has queued all records before them.
+			const journals = this.transactions.isBusy ? undefined : this.journal.save();
+			const mirror = journals && (await saveMirror?.());
+			if (journals !== undefined && mirror !== undefined)
+				await saveResumePoint(getMirrorDirectory(this.#options.settings.state), {
+					...mirror,
+					inSyncMs,
+					journals,
+				});
+		};
 	}
 
 	/** Drops the contents of files from memory, and archives the mirror. See `Mirror.archive`. */

@@ -74,7 +74,7 @@ export class FormerNameRemover {
 	async checkWrite(path: Uint8Array): Promise<0 | Errno> {
 		const {journal, publish, log} = this.#options;
 		try {
-			await journal.catchUp();
+			await journal.catchUp('all');
 			const renames = this.renames.findByName(toBytePath(path));
 			if (renames.length === 0) return 0;
 			const {files} = journal;

@@ -31,10 +31,13 @@ const zeroPad = (value: number, count: number): string => String(value).padStart
  *   with the next suffix.
  */
 export const segmentName = (first: number, names: readonly string[]): string => {
-	const newest = Number(filterSegments(names).at(-1)?.slice(0, 16) ?? 0);
+	const newest = getSegmentCounter(filterSegments(names).at(-1) ?? '0');
 	const prefix = `${zeroPad(Math.max(first, newest), 16)}-`;
 	return `${prefix}${zeroPad(names.filter(name => name.startsWith(prefix)).length, 4)}.journal`;
 };
+
+/** Returns the counter in a segment's name. It is at least that of the segment's first record. */
+export const getSegmentCounter = (name: string): number => Number(name.slice(0, 16));
 
 /** Filters a directory listing down to segment names, oldest first. */
 export const filterSegments = (names: readonly string[]): readonly string[] =>

@@ -5,11 +5,27 @@ import {type SegmentItem, type JournalRecord} from './format.ts';
 /** How far out of order concurrent records can be. A real gap is larger, because counters are reserved in blocks. */
 export const REORDER_WINDOW = 64;
 
+/** The state of a `GapDetector`, by node. */
+export interface SavedGaps {
+	readonly last: ReadonlyMap<NodeUuid, Pick<JournalRecord, 'counter' | 'timeMs'>>;
+	readonly runs: ReadonlyMap<NodeUuid, number>;
+}
+
 /** Tracks the last counter read from each node. */
 export class GapDetector {
 	readonly #last = new Map<NodeUuid, Pick<JournalRecord, 'counter' | 'timeMs'>>();
 	/** The current run of hekafsd, by node. */
 	readonly #runs = new Map<NodeUuid, number>();
+
+	save(): SavedGaps {
+		return {last: new Map(this.#last), runs: new Map(this.#runs)};
+	}
+
+	/** Continues after the entries that an earlier process has read. */
+	restore({last, runs}: SavedGaps): void {
+		for (const [node, record] of last) this.#last.set(node, record);
+		for (const [node, run] of runs) this.#runs.set(node, run);
+	}
 
 	/** Returns the time of a node's last record, in ms since the epoch by that node's clock; 0 if there is none. */
 	getLastTimeMs(node: NodeUuid): number {

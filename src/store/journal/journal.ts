@@ -2,15 +2,16 @@
 import pLimit from 'p-limit';
 import {type Backing, bindBackingCalls} from '../../system/backing/backing.ts';
 import {describeError} from '../../system/errors.ts';
-import {JournalTailer} from './tailer.ts';
+import {JournalTailer, type SavedPositions} from './tailer.ts';
 import {type SegmentItem, type JournalRecord, decodeEntry, encodeRecord, RECORD_WAIT_MS} from './format.ts';
-import {GapDetector} from './gaps.ts';
+import {GapDetector, type SavedGaps} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
 import {matchesQuery, type LogLine, type LogQuery} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay} from './ports.ts';
 import {whenReadable} from '../availability.ts';
-import {formatVector} from './vector.ts';
+import {PastRecords} from './past-records.ts';
+import {formatVector, joinVectors, type VersionVector} from './vector.ts';
 import {times} from '../../system/times.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {limitDutyCycle, type Task} from '../../system/util/tasks.ts';
@@ -44,6 +45,12 @@ export interface QueuedRecord {
 	readonly payload: Buffer;
 }
 
+/** What a `Journal` has read, for the next process. */
+export interface SavedJournals extends SavedPositions {
+	readonly vector: VersionVector;
+	readonly gaps: SavedGaps;
+}
+
 export interface JournalOptions {
 	readonly node: JournalNode;
 	readonly counter: Pick<JournalCounter, 'start' | 'cleanly' | 'reserveAhead' | 'close'>;
@@ -62,6 +69,10 @@ export interface JournalOptions {
 	readonly mayHaveNewRecords?: () => boolean;
 	/** Called on a gap in another node's journal, with its start in ms since the epoch by that node's clock. */
 	readonly onMissing?: (sinceMs: number) => void;
+	/** The result of `save` in the previous process. */
+	readonly saved?: SavedJournals | undefined;
+	/** With `isResumed`, receives all records in the background, since `onRecords` gets only those after `saved`. */
+	readonly onPastRecords?: (node: NodeUuid, records: readonly JournalRecord[]) => void;
 }
 
 export interface JournalStats {
@@ -93,6 +104,7 @@ export class Journal {
 	#writeSoon = (): void => undefined;
 	/** Polls the journals once another node has had the time to write its queued records. */
 	pollSoon = (): void => undefined;
+	#past: PastRecords | undefined;
 	#stopping = false;
 	/** The number of dropped records at the last `writePending`. */
 	#droppedBefore = 0;
@@ -132,10 +144,36 @@ export class Journal {
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 			onDamage: from => {
-				if (this.#tailer.isCaughtUp && from !== node.self)
+				if ((this.#tailer.isCaughtUp || this.isResumed) && from !== node.self)
 					options.onMissing?.(this.#gaps.getLastTimeMs(from));
 			},
+			saved: options.saved,
+			onResume: () => this.#resume(options.saved!),
 		});
+	}
+
+	/** Whether `onRecords` and `onMissing` continue exactly where `JournalOptions.saved` has ended. */
+	get isResumed(): boolean {
+		return this.#past !== undefined;
+	}
+
+	/** Call after `stop`. Returns undefined if a journal has never been read to its end, or a record is unwritten. */
+	save(): SavedJournals | undefined {
+		const ownCounter = this.#options.overlay()?.records.counter;
+		if (ownCounter === undefined || !this.#tailer.isCaughtUp || this.#writer.waiting > 0) return undefined;
+		const vector = new Map(this.#vector);
+		return {frames: this.#tailer.saveFrames(), ownCounter, vector, gaps: this.#gaps.save()};
+	}
+
+	#resume({vector, gaps}: SavedJournals): void {
+		const {node, onPastRecords} = this.#options;
+		for (const [each, counter] of joinVectors([vector, this.#vector])) this.#vector.set(each, counter);
+		this.#gaps.restore(gaps);
+		this.#past = new PastRecords(
+			node.tasks,
+			() => (node.switching.isDeferred ? undefined : this.#files()),
+			(from, entries) => onPastRecords?.(from, this.#selectRecords(from, entries)),
+		);
 	}
 
 	/**
@@ -267,6 +305,7 @@ export class Journal {
 	/** Stops the tasks and flushes. Call this after the overlay has stopped and before the `Backing` is unmounted. */
 	async stop(): Promise<void> {
 		for (const task of this.#tasks) void task.stop();
+		this.#past?.stop();
 		this.#stopping = true;
 		await this.flush();
 		const last = this.#options.overlay()?.records.counter;
@@ -294,9 +333,13 @@ export class Journal {
 		return () => this.#listeners.delete(listener);
 	}
 
-	/** Reads all journals to their current end. Never rejects. */
-	async catchUp(): Promise<void> {
+	/**
+	 * Reads all journals to their current end. Never rejects.
+	 * @param extent `all` also waits for `onPastRecords`.
+	 */
+	async catchUp(extent: 'new' | 'all' = 'new'): Promise<void> {
 		await this.#follow();
+		if (extent === 'all') await this.#past?.read();
 	}
 
 	/**
@@ -360,15 +403,20 @@ export class Journal {
 		return new Map([...this.#vector].filter(([node]) => node !== this.#options.node.self));
 	}
 
+	/** Omits the records of this run, which were already applied when they were written. */
+	#selectRecords(node: NodeUuid, entries: readonly SegmentItem[]): readonly JournalRecord[] {
+		const lastCounter = node === this.#options.node.self ? this.#options.counter.start : Infinity;
+		return entries.flatMap(entry =>
+			entry.kind === 'record' && entry.record.counter <= lastCounter ? [entry.record] : [],
+		);
+	}
+
 	#read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		const own = node === this.#options.node.self;
-		const before = this.#options.counter.start;
-		const records = entries
-			.flatMap(entry => (entry.kind === 'record' ? [entry.record] : []))
-			// The records of this run were already applied when they were written.
-			.filter(record => !own || record.counter <= before);
+		const records = this.#selectRecords(node, entries);
 		const missingSinceMs = own ? undefined : this.#gaps.findGap(node, entries);
-		if (missingSinceMs !== undefined && this.#tailer.isCaughtUp) this.#options.onMissing?.(missingSinceMs);
+		if (missingSinceMs !== undefined && (this.#tailer.isCaughtUp || this.isResumed))
+			this.#options.onMissing?.(missingSinceMs);
 		this.#seenAtMs = Date.now();
 		if (!own && this.#tailer.isCaughtUp) this.busyWriters.add(node, records);
 		this.#apply(node, records);

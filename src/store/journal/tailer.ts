@@ -11,11 +11,14 @@ import {realClock} from '../../system/util/wait.ts';
 import {type NodeUuid, parseNodeUuid} from '../../membership/ids.ts';
 import {
 	decodeEntry,
+	encodeFrame,
 	type SegmentItem,
 	FRAME_MAX_BYTES,
 	JOURNAL_DIRECTORY,
 	getJournalDirectory,
+	getSegmentCounter,
 	readFrames,
+	SEGMENTS_MAX,
 	filterSegments,
 } from './format.ts';
 import {type JournalFiles} from './ports.ts';
@@ -32,12 +35,28 @@ const SWEEP_TICKS = 100;
  */
 const SWEEP_TICKS_PER_JOURNAL = 30;
 
+/** The last frame that was read from a journal. Its bytes show that the journal was not rolled back or replaced. */
+interface LastFrame {
+	readonly segment: string;
+	/** The offset after the frame. */
+	readonly end: number;
+	readonly bytes: Uint8Array;
+}
+
+/** Where an earlier process has stopped reading. */
+export interface SavedPositions {
+	readonly frames: ReadonlyMap<NodeUuid, LastFrame>;
+	/** The last counter that this node had used. */
+	readonly ownCounter: number;
+}
+
 interface Position {
 	/** Segments not yet read to their end, oldest first. */
 	names: readonly string[];
 	offset: number;
 	/** The newest segment found so far. */
 	last: string;
+	frame?: LastFrame;
 	/** The segment, offset and length of the last damage that was reported. */
 	damage?: string;
 	/** When the last read began. The journal is active while that is before `activeUntilMs`. */
@@ -57,6 +76,10 @@ interface TailerOptions {
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
 	/** Called once for bytes that are not a valid frame, and may have held records. Reading continues after them. */
 	readonly onDamage?: (node: NodeUuid) => void;
+	/** Default, and unless all journals continue these positions: all entries are delivered. */
+	readonly saved?: SavedPositions | undefined;
+	/** Called before the first entries if only those after `saved` are delivered. */
+	readonly onResume?: () => void;
 }
 
 /**
@@ -92,10 +115,13 @@ export class JournalTailer {
 	#times: TimeStamps | null = null;
 	#wasHealed = false;
 	#isCaughtUp = false;
+	/** Until the first listing has been compared with it. */
+	#saved: SavedPositions | undefined;
 
 	constructor(options: TailerOptions) {
 		this.#options = options;
 		this.#now = options.now ?? realClock.now;
+		this.#saved = options.saved;
 	}
 
 	/** Returns the entries of each of these segments of a node. Rejects if one cannot be read. */
@@ -121,6 +147,11 @@ export class JournalTailer {
 	/** Whether all journals have been read to their end once, so that further entries are new. */
 	get isCaughtUp(): boolean {
 		return this.#isCaughtUp;
+	}
+
+	/** Returns `SavedPositions.frames`. */
+	saveFrames(): SavedPositions['frames'] {
+		return new Map([...this.#positions].flatMap(([node, {frame}]) => (frame ? [[node, frame]] : [])));
 	}
 
 	/**
@@ -181,6 +212,41 @@ export class JournalTailer {
 				position.last = names.at(-1) ?? position.last;
 			}
 		}
+		if (this.#saved !== undefined && (await this.#continues(files, this.#saved))) this.#resume(this.#saved);
+		this.#saved = undefined;
+	}
+
+	/**
+	 * Whether the listed journals have every entry after the saved positions. Segments expire oldest first. A later segment
+	 * of this node is from a run that this machine has forgotten, as after a rollback.
+	 */
+	async #continues(files: JournalFiles, {frames, ownCounter}: SavedPositions): Promise<boolean> {
+		for (const [node, {names}] of this.#positions) {
+			if (this.#options.onlyOnce(node)) {
+				if (names.some(name => getSegmentCounter(name) > ownCounter)) return false;
+			} else if (!frames.has(node) && names.length >= SEGMENTS_MAX - 1) return false;
+		}
+		for (const [node, {segment, end, bytes}] of frames) {
+			if (this.#positions.get(node)?.names.includes(segment) !== true) return false;
+			const tail = {path: `${node}/${segment}`, offset: end - bytes.length, revalidate: true};
+			const [found] = await files.readTails(JOURNAL_DIRECTORY, [tail], bytes.length);
+			if (found?.equals(bytes) !== true) return false;
+		}
+		return true;
+	}
+
+	#resume({frames}: SavedPositions): void {
+		for (const [node, position] of this.#positions) {
+			const frame = frames.get(node);
+			if (this.#options.onlyOnce(node)) position.names = [];
+			else if (frame !== undefined)
+				Object.assign(position, {
+					names: position.names.filter(name => name >= frame.segment),
+					offset: frame.end,
+					frame,
+				});
+		}
+		this.#options.onResume?.();
 	}
 
 	async #read(
@@ -217,6 +283,7 @@ export class JournalTailer {
 		if (used > 0) {
 			this.#options.onEntries(node, payloads.map(decodeEntry));
 			position.offset += used;
+			position.frame = {segment: name!, end: position.offset, bytes: encodeFrame(payloads.at(-1)!)};
 			position.activeUntilMs = this.#now() + times.periodicMs;
 			if (used < chunk.length || chunk.length === CHUNK_BYTES) return true;
 		} else if (rest !== 'end') {

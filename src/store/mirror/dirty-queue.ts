@@ -62,6 +62,14 @@ export interface RemoteChange extends NameReport {
 	readonly file?: bigint;
 }
 
+/** Returns the change that compares the same file or name again. */
+export const toRemoteChange = ({path, file, directory, isRenamed, isRead}: ChangedFile): RemoteChange => ({
+	path: path === null ? null : pathToBytes(path),
+	directory,
+	isRenamed,
+	...(file !== 0n && !isRead && {file}),
+});
+
 /** A change with `seen` set, serialized for the next hekafsd. `file` is in decimal. */
 export type SeenRecord = readonly [
 	path: BytePath | null,

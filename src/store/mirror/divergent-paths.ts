@@ -5,8 +5,7 @@
  * heal can therefore change it only after a later change has. Each change, even a failed one, is either queued or causes
  * a full scan. A brick can be altered while it is away, so a listing counts only while all servers stay connected.
  */
-import {pathToBytes} from '../../system/util/byte-path.ts';
-import {type ChangedFile, type DirtyQueue, type RemoteChange} from './dirty-queue.ts';
+import {type ChangedFile, type DirtyQueue, type RemoteChange, toRemoteChange} from './dirty-queue.ts';
 import {LISTED_MIN_ENTRIES} from './listings.ts';
 
 interface Listing {
@@ -25,6 +24,10 @@ export class DivergentPaths {
 
 	constructor(ring: DirtyQueue) {
 		this.#ring = ring;
+	}
+
+	get isFullyConnected(): boolean {
+		return this.#servers > 0;
 	}
 
 	/** Whether the bricks should be listed. */
@@ -47,6 +50,14 @@ export class DivergentPaths {
 			this.#listing = servers === 0 ? 'none' : 'deferred';
 		else if (this.#listing === 'deferred') this.#listing = 'due';
 		[this.#generation, this.#servers] = [generation, servers];
+	}
+
+	/**
+	 * Counts a `ResumePoint` as a listing without differences. Requires `isFullyConnected`.
+	 * @param from The queue's position before the changes since that point.
+	 */
+	resume(from: number): void {
+		this.#listing = {from, differences: []};
 	}
 
 	/**
@@ -74,13 +85,13 @@ export class DivergentPaths {
 		const since = this.#ring.readFrom(listing.from);
 		if (since === undefined || listing.differences === undefined) return undefined;
 		const changes = new Map<string, RemoteChange>();
-		for (const {path, file, directory, isRenamed, isRead} of [...listing.differences, ...since.changes])
-			changes.set(`${file} ${directory} ${isRenamed} ${isRead} ${JSON.stringify(path)}`, {
-				path: path === null ? null : pathToBytes(path),
-				directory,
-				isRenamed,
-				...(file !== 0n && !isRead && {file}),
-			});
+		for (const change of [...listing.differences, ...since.changes]) {
+			const {path, file, directory, isRenamed, isRead} = change;
+			changes.set(
+				`${file} ${directory} ${isRenamed} ${isRead} ${JSON.stringify(path)}`,
+				toRemoteChange(change),
+			);
+		}
 		if (changes.size >= LISTED_MIN_ENTRIES) return undefined;
 		this.#listing = {from: since.next, differences: []};
 		return [...changes.values()];

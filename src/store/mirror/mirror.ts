@@ -1,11 +1,12 @@
 /** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
+import createDebug from 'debug';
 import {describeError} from '../../system/errors.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {isRetryable} from '../availability.ts';
 import {type StoreNode} from '../node.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type StatusReport} from '../../membership/report.ts';
-import {formatLineageId, type ServerSet} from '../../membership/server-set.ts';
+import {computeSetId, formatLineageId, type ServerSet} from '../../membership/server-set.ts';
 import {Errno} from '../../system/posix/errno.ts';
 import {type MountedRoot} from '../../system/posix/mount.ts';
 import {times} from '../../system/times.ts';
@@ -24,8 +25,11 @@ import {PendingCommits} from './pending-commits.ts';
 import {type TreeQuota} from './quota.ts';
 import {type MirrorMetadata} from './record.ts';
 import {toChanges} from './record-changes.ts';
+import {type ResumePoint} from './resume-point.ts';
 import {ScanAbortedError} from './scan.ts';
 import {type SeenMark, SeenMarks} from './seen-marks.ts';
+
+const debug = createDebug('hekafs:mirror');
 
 /** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
@@ -82,6 +86,10 @@ export type MirrorOptions = Pick<
 	readonly awaitBarrier?: (path: BytePath) => Promise<void>;
 	/** Queues the journals' new records, or rejects. Relies on their timestamps unless `isExact`. */
 	readonly readJournals: (isExact: boolean) => Promise<void>;
+	/** The result of `takeResumePoint`. */
+	readonly resumePoint?: ResumePoint | undefined;
+	/** Whether the journals continue at the point, and `haveServersKeptRunning`. Called after they have been read. */
+	readonly mayResume?: (point: ResumePoint, set: ServerSet) => Promise<boolean>;
 };
 
 /** This node's verified, read-only mirror of the filesystem. It serves reads under a lease, and without quorum. */
@@ -104,6 +112,8 @@ export class Mirror {
 	#checkEndedMs = -Infinity;
 	/** Follows the first mount once the first check has ended. */
 	#afterCheck: (() => void) | undefined;
+	/** Until the first check. */
+	#resumePoint: ResumePoint | undefined;
 	/** The last arguments of `setBasis`. */
 	#basis: {readonly scanStamp: bigint; readonly syncEpoch: number} | undefined;
 	/** The paths that are queued for the last large transaction. */
@@ -111,7 +121,7 @@ export class Mirror {
 	/** Whether the mirror's disk has a fault. Reads then go to the servers as long as those have quorum. */
 	isDiskFailing = false;
 
-	constructor(options: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
+	constructor({resumePoint, ...options}: MirrorOptions, overlay: MirrorOverlay, node: () => ClusterNode) {
 		const {tasks} = node();
 		this.#updater = new MirrorUpdater({
 			...options,
@@ -126,6 +136,8 @@ export class Mirror {
 				await this.#commits.save();
 			},
 		});
+		this.#resumePoint = resumePoint;
+		this.#updater.queueRemoteChanges(resumePoint?.changes ?? []);
 		this.#commits = new PendingCommits(options.directory, this.#updater, tasks);
 		this.#queue = new DirtyQueue(overlay.changed);
 		this.#marks = new SeenMarks(options.directory, this.#queue, this.#updater, tasks);
@@ -182,7 +194,7 @@ export class Mirror {
 
 	/**
 	 * Queues the changes that have not passed this node's overlay: those of other nodes, and of transactions.
-	 * @param areNew False for records replayed at startup. The first scan covers all but the most recent of those.
+	 * @param areNew False for records replayed at startup without a resume point. The first scan covers all but the most recent of those.
 	 */
 	applyRemoteRecords(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
@@ -340,6 +352,9 @@ export class Mirror {
 	async #check(): Promise<void> {
 		const {readBasis, readJournals} = this.#options;
 		const [finish, basis] = [this.#updater.beginCheck(), this.#basis];
+		const [point, mount] = [this.#resumePoint, this.#node().current];
+		let isResumable = false;
+		this.#resumePoint = undefined;
 		this.#checkEndedMs = Infinity;
 		try {
 			const {scanStamp, syncEpoch, isIdle} = await readBasis();
@@ -348,12 +363,35 @@ export class Mirror {
 			// A proof may have set a newer basis meanwhile. A scan during a heal would have to be repeated after it.
 			if (this.#basis === basis) this.setBasis(scanStamp, syncEpoch || (basis?.syncEpoch ?? 0));
 			finish(mayBecomeQuiet);
+			if (point !== undefined && mount?.set !== undefined && this.#updater.canResume)
+				isResumable = (await this.#options.mayResume?.(point, mount.set)) === true;
 		} catch {
 			// The control loop reports a lost mount, and the mirror's age shows any other failure.
 		}
 		this.#checkEndedMs = this.#node().ports.now();
 		this.#afterCheck?.();
+		if (point !== undefined) debug('resume point: %o', {isResumable, canResume: this.#updater.canResume});
+		// Without `#afterCheck`, the mount was replaced meanwhile, and its scan has begun.
+		isResumable &&= this.#afterCheck !== undefined && this.#updater.canResume;
+		if (isResumable && point!.scanStamp === this.#basis?.scanStamp) this.#updater.resume(point!.index);
 		this.#afterCheck = undefined;
+	}
+
+	/**
+	 * Call at shutdown, while the gate is still open.
+	 * @returns undefined unless all bricks are in sync. Otherwise a function as from `MirrorUpdater.beginSave`.
+	 */
+	beginSave(): (() => Promise<Omit<ResumePoint, 'inSyncMs' | 'journals'> | undefined>) | undefined {
+		const {current, ports} = this.#node();
+		const [set, basis] = [current?.set, this.#basis];
+		if (set === undefined || !ports.gate.isHealed || basis?.syncEpoch !== ports.gate.syncEpoch)
+			return undefined;
+		const saveMirror = this.#updater.beginSave(formatLineageId(set));
+		return async () => {
+			const isUsable = this.obstacle === undefined && this.#commits.listUnsaved().length === 0;
+			const saved = isUsable ? await saveMirror() : undefined;
+			return saved && {...saved, setId: computeSetId(set), scanStamp: basis.scanStamp};
+		};
 	}
 
 	/** Returns the mirror's section of the status report. */

@@ -5,6 +5,8 @@ import {countLinks, getIno} from './record.ts';
 /** One path, or the paths of a file with several links. */
 type Paths = BytePath | readonly BytePath[];
 
+export type SavedIndex = ReadonlyMap<bigint, Paths>;
+
 /** Maps each inode number in the mirror to the paths at which scans last found it. A path may be outdated. */
 export class PathIndex {
 	#visited = new Map<bigint, Paths>();
@@ -33,6 +35,15 @@ export class PathIndex {
 	replace(ino: bigint, paths: readonly BytePath[]): void {
 		this.#unvisited.delete(ino);
 		this.#visited.set(ino, paths.length === 1 ? paths[0]! : paths);
+	}
+
+	save(): SavedIndex {
+		return new Map([...this.#unvisited, ...this.#visited]);
+	}
+
+	/** Replaces all entries. */
+	restore(saved: SavedIndex): void {
+		[this.#visited, this.#unvisited] = [new Map(saved), new Map()];
 	}
 
 	/** Call before a pass over the whole tree. */

@@ -71,14 +71,14 @@ export interface FileRecord {
 }
 
 /** Concatenates the parts and prepends their CRC-32. */
-const addChecksum = (...parts: readonly Buffer[]): Buffer => {
+export const addChecksum = (...parts: readonly Buffer[]): Buffer => {
 	const bytes = Buffer.concat([Buffer.alloc(4), ...parts]);
 	bytes.writeUInt32LE(crc32(bytes.subarray(4)));
 	return bytes;
 };
 
 /** Verifies and strips the CRC-32. Returns a new buffer, or undefined on a mismatch. */
-const stripChecksum = (bytes: Buffer): Buffer | undefined =>
+export const stripChecksum = (bytes: Buffer): Buffer | undefined =>
 	bytes.length > 4 && bytes.readUInt32LE() === crc32(bytes.subarray(4))
 		? Buffer.from(bytes.subarray(4))
 		: undefined;

@@ -33,6 +33,9 @@ const RETRY_MS = 1000;
  */
 const RETRY_REPORTED_MS = 250;
 
+/** Delay of the first scan after a restart that has not needed it. The node and its services start meanwhile. */
+const RESUMED_SCAN_MS = 10_000;
+
 export interface ClusterScale {
 	/** Number of nodes in the cluster; 0 if unknown. */
 	readonly nodes: number;
@@ -130,6 +133,11 @@ export class ScanSchedule {
 	/** Makes a full scan due now. */
 	scanNow(): void {
 		this.#nextScanMs = 0;
+	}
+
+	/** Postpones the first scan, for which no reader waits. */
+	recordResume(): void {
+		this.#nextScanMs = this.#clock.now() + RESUMED_SCAN_MS;
 	}
 
 	/** Schedules the next full scan after a completed one. */

@@ -14,14 +14,15 @@ import type {BytePath} from '../../system/util/byte-path.ts';
 import {type Task, TaskEvent, type TaskRunner} from '../../system/util/tasks.ts';
 import {type Clock, withTimeout} from '../../system/util/wait.ts';
 import {type Batches} from './batches.ts';
-import {type ChangedFile, DirtyQueue, type RemoteChange} from './dirty-queue.ts';
+import {type ChangedFile, DirtyQueue, type RemoteChange, toRemoteChange} from './dirty-queue.ts';
 import {DivergentPaths} from './divergent-paths.ts';
 import {findDifferingPaths, LISTED_MIN_ENTRIES, type TreeListings} from './listings.ts';
 import {MetadataCache} from './metadata-cache.ts';
 import {MirrorProgress} from './progress.ts';
 import {type TreeQuota} from './quota.ts';
 import {RetryList} from './retry-list.ts';
-import {PathIndex} from './path-index.ts';
+import {PathIndex, type SavedIndex} from './path-index.ts';
+import {type SavedMirror} from './resume-point.ts';
 import {type ClusterScale, ScanSchedule} from './scan-schedule.ts';
 import {MirrorReader} from './reader.ts';
 import {
@@ -104,6 +105,10 @@ export class MirrorUpdater {
 	#mount: FollowedMount | undefined;
 	/** The last result of `beginCheck`, until the changes before `head` are applied. */
 	#check: {readonly head: number; readonly checkedMs: number} | undefined;
+	/** The scans that are running, and those that have failed after a change since the last pass. */
+	readonly #unfinished = new Set<Scan>();
+	/** Set by `resume`; the result of `MirrorProgress.beginScan`. */
+	#endResume: (() => void) | undefined;
 	/** Whether a scan has verified all contents since startup. */
 	#isVerified = false;
 	/** Whether a change reported since the start of the last pass had no location. */
@@ -293,6 +298,41 @@ export class MirrorUpdater {
 		this.#wake();
 	}
 
+	/** False while a server is missing, and for a tree whose scan is cheap. */
+	get canResume(): boolean {
+		return this.#divergent.isFullyConnected && this.#store.files >= LISTED_MIN_ENTRIES;
+	}
+
+	/**
+	 * Replaces the first scan by the queued changes. Requires `canResume`. Call directly after the first `follow`, and only
+	 * if all changes since the `ResumePoint` are queued.
+	 */
+	resume(index: SavedIndex): void {
+		this.#divergent.resume(this.#progress.consumed);
+		this.#index.restore(index);
+		this.#endResume = this.#progress.beginScan();
+	}
+
+	/**
+	 * Call while all bricks are in sync, and the end of each heal has been noted.
+	 * @returns A function to call after `stop`, once nothing is queued any more. It syncs the mirror, and resolves with
+	 *   undefined if the mirror may lack a change that it cannot name. It throws the system error.
+	 */
+	beginSave(filesystem: string): () => Promise<SavedMirror | undefined> {
+		const progress = this.#progress;
+		const [from, wasCurrent] = [progress.consumed, this.listOutdatedPaths() !== undefined];
+		return async () => {
+			const [queued, metadata] = [this.#ring.readFrom(from), this.getMetadata(filesystem)];
+			if (!wasCurrent || this.listOutdatedPaths() === undefined || this.#retries.size > 0) return undefined;
+			if (queued === undefined || metadata?.format !== MIRROR_FORMAT) return undefined;
+			await this.#store.waitForChanges();
+			// Such a scan may have changed one name of a file, and not its others.
+			if (this.#unfinished.values().some(({changes}) => changes > 0)) return undefined;
+			await this.#store.sync(metadata);
+			return {metadata, index: this.#index.save(), changes: queued.changes.map(toRemoteChange)};
+		};
+	}
+
 	#endMount(): void {
 		this.#mount?.cancelTimer();
 		void this.#mount?.task.stop();
@@ -343,7 +383,8 @@ export class MirrorUpdater {
 			const start = this.#clock.now();
 			const reconcile = this.#options.quota.beginMirrorUpdate();
 			try {
-				if (schedule.isScanDue) await this.#fullScan(mount);
+				if (this.#endResume !== undefined) await this.#applySinceResumePoint(mount, this.#endResume);
+				else if (schedule.isScanDue) await this.#fullScan(mount);
 				else if (this.#divergent.isDue) await this.#compareListings(mount, 'connected');
 				else await this.#applyReported(mount);
 				if (this.#progress.hasConsumed(head) && !this.#progress.isBehind)
@@ -449,11 +490,14 @@ export class MirrorUpdater {
 			...more,
 		});
 		let result: T;
+		this.#unfinished.add(scan);
 		try {
 			result = await use(scan);
 			// Once the changes count as applied, clients read them from the mirror and their marks are removed.
 			await this.#store.syncChanges();
+			if (this.#mount === mount) this.#unfinished.delete(scan);
 		} finally {
+			if (scan.changes === 0) this.#unfinished.delete(scan);
 			close(root);
 			for (const difference of differences) onDifference?.(...difference);
 			if (scan.changes > 0 && this.#mount === mount)
@@ -471,6 +515,22 @@ export class MirrorUpdater {
 
 	#update({filesystem}: FollowedMount, changed: Partial<MirrorMetadata>): void {
 		this.#metadata.update(filesystem, {files: this.#store.files, bytes: this.#store.bytes, ...changed});
+	}
+
+	/**
+	 * The mirror stays behind until it has these changes, because the marks of the earlier process rely on them. After any
+	 * failure the full scan is still due.
+	 */
+	async #applySinceResumePoint(mount: FollowedMount, endScan: () => void): Promise<void> {
+		const {head} = this.#ring;
+		this.#endResume = undefined;
+		await this.#applyReported(mount);
+		if (!this.#progress.hasConsumed(head)) return;
+		endScan();
+		if (this.#progress.needsScan) return;
+		this.#advance(this.#progress.consumed, true);
+		this.#schedule.recordResume();
+		debug('resumed without a scan');
 	}
 
 	/** Runs a full scan. One pass suffices, because the changes made during it are queued. */
@@ -492,6 +552,7 @@ export class MirrorUpdater {
 		this.#suspectQueued();
 		await this.#pass(mount, isRoutine);
 		endScan();
+		this.#unfinished.clear();
 		this.problem = undefined;
 		// The pass covered everything reported before it started, unless it relied on one brick.
 		this.#advance(isRoutine || this.#progress.hasConsumed(from) ? this.#progress.consumed : from, true);
@@ -522,7 +583,7 @@ export class MirrorUpdater {
 		const {scan, isWalked} = await this.#scan(
 			mount,
 			async each => {
-				const paths = await this.#compareListings(mount, isRoutine ? 'one' : 'connected');
+				const paths = await this.#compareListings(mount, isRoutine && this.#isVerified ? 'one' : 'connected');
 				if (paths === undefined) await (before === undefined ? each.buildTree(first) : each.scanAll());
 				else if (this.#hasOtherFormat(mount)) {
 					// The listings show only attributes. Batches also compare contents and extended attributes.

@@ -55,11 +55,11 @@ export const replaceFile = (file: string, text: string): void => {
 };
 
 /** Like `replaceFile`, without blocking the thread. Calls for the same file must not overlap. */
-export const replaceFileAsync = async (file: string, text: string): Promise<void> => {
+export const replaceFileAsync = async (file: string, data: string | Uint8Array): Promise<void> => {
 	// Not the name that `replaceFile` uses, which may run at shutdown while this call waits for the disk.
 	const temporary = `${file}.next`;
 	try {
-		await writeFile(temporary, text, {mode: 0o600, flush: true});
+		await writeFile(temporary, data, {mode: 0o600, flush: true});
 	} catch (error) {
 		await rm(temporary, {force: true});
 		throw isNoSpace(error) ? noSpaceError(file, error) : error;
