@@ -84,6 +84,7 @@ soakTest(
 			await stopHekafsd(cluster.daemon(h1));
 			await whileDown();
 			await cluster.start(h1);
+			await waitForSentinel(h1, 'writable', true);
 			await readUntilMirrored(expected);
 			return cluster.daemon(h1).output().includes('resumed without a scan');
 		};

@@ -43,7 +43,8 @@ export class PathIndex {
 
 	/** Replaces all entries. */
 	restore(saved: SavedIndex): void {
-		[this.#visited, this.#unvisited] = [new Map(saved), new Map()];
+		this.#visited = new Map(saved);
+		this.#unvisited.clear();
 	}
 
 	/** Call before a pass over the whole tree. */

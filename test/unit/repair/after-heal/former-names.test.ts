@@ -65,15 +65,20 @@ const setUp = async (
 		return () => undefined;
 	};
 	const events: string[] = [];
-	const remover = new FormerNameRemover({
-		journal: {files, catchUp: async () => Promise.resolve(), writing: async write => write(files)},
+	const unread = [
+		makeJournalRecord(5, {operation: 'rename', path: Buffer.from('d/a'), to: Buffer.from('d/b')}),
+	];
+	// The rename precedes a resume point, so only the replay of all records has it.
+	const catchUp = async (extent?: string): Promise<void> => {
+		if (extent === 'all') remover.trackRecords(unread.splice(0));
+		return Promise.resolve();
+	};
+	const remover: FormerNameRemover = new FormerNameRemover({
+		journal: {files, catchUp, writing: async write => write(files)},
 		clock: {now: () => 0, after},
 		log: () => events.push('logged'),
 		publish: async () => Promise.resolve(void events.push('published')),
 	});
-	remover.trackRecords([
-		makeJournalRecord(5, {operation: 'rename', path: Buffer.from('d/a'), to: Buffer.from('d/b')}),
-	]);
 	return {files, remover, events};
 };
 

@@ -148,16 +148,16 @@ test('the marks of an earlier process stay until the resumed mirror has their ch
 		first.queue.noteFile(file, null, true);
 		await first.mirror.handleSeen({kind: 'mark', marks: [{key: file, file, path: null, directory: 0n}]});
 	});
-	const [asked, reply] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+	const [asked, reply] = [Promise.withResolvers<undefined>(), Promise.withResolvers<undefined>()];
 	const batches = scratch.batches(async bytes => {
-		asked.resolve();
+		asked.resolve(undefined);
 		return reply.promise.then(() => bytes);
 	});
 	const next = createProcess(t, scratch, {batches});
 	const connected = next.connect();
 	await asked.promise;
 	t.is(next.mirror.listOutdatedPaths(), undefined, 'the mirror is still behind, which keeps every mark');
-	reply.resolve();
+	reply.resolve(undefined);
 	await connected;
 	await until('the mark is removed', () => !readSeenMarks(scratch.directory)(file));
 	t.is(scratch.read('a'), 'acknowledged');
@@ -228,10 +228,10 @@ for (const [what, cause] of Object.entries<(first: ReturnType<typeof createProce
 	});
 
 test('a mirror saves no resume point after a scan that was interrupted between two changes', async t => {
-	const [paused, stopped] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+	const [paused, stopped] = [Promise.withResolvers<undefined>(), Promise.withResolvers<undefined>()];
 	const awaitBarrier = async (path: string): Promise<void> => {
 		if (path !== 'd') return;
-		paused.resolve();
+		paused.resolve(undefined);
 		await stopped.promise;
 	};
 	const {scratch, first} = await startFirstProcess(t, {awaitBarrier}, 0);
@@ -241,7 +241,7 @@ test('a mirror saves no resume point after a scan that was interrupted between t
 	}
 	first.mirror.catchUp();
 	await paused.promise;
-	t.false(await first.shutDown(stopped.resolve));
+	t.false(await first.shutDown(() => stopped.resolve(undefined)));
 });
 
 test('a resume point counts only for the same servers, if all others have run since', async t => {
