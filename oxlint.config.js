@@ -25,6 +25,7 @@ const OVERLAY_LAYERS = [
 	'reopen-handles.ts',
 	'locks',
 	'set-ids.ts',
+	'known-names.ts',
 	'lease-client.ts',
 	'scope-resolver.ts',
 	'inode-resolver.ts',

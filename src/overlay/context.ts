@@ -16,6 +16,7 @@ import {type HeldLocks} from './tables/held-locks.ts';
 import {newIdentity, readIdentity} from './tables/identity.ts';
 import {ROOT_NODEID} from './tables/inode-layout.ts';
 import {type InodeLocation, type InodeTable, resolvePath} from './tables/inode-table.ts';
+import {type KnownNames} from './known-names.ts';
 import {type LeaseClient} from './lease-client.ts';
 import {mayBeRenaming} from './moved-directories.ts';
 import {type InodeResolver, statCached, statDescriptor} from './inode-resolver.ts';
@@ -38,6 +39,7 @@ export interface ThreadContextParts {
 	readonly guard: Guard;
 	readonly gate: GateReader;
 	readonly lease: LeaseClient;
+	readonly names: KnownNames;
 	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	/** Called when a holder repeats its flock(2). */
@@ -60,6 +62,7 @@ export class ThreadContext {
 	readonly root: CurrentRoot;
 	readonly guard: Guard;
 	readonly lease: LeaseClient;
+	readonly names: KnownNames;
 	readonly dirtyQueue: DirtyQueue;
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly onLockConfirmation: ThreadContextParts['onLockConfirmation'];
@@ -99,6 +102,7 @@ export class ThreadContext {
 		this.guard = parts.guard;
 		this.#gate = parts.gate;
 		this.lease = parts.lease;
+		this.names = parts.names;
 		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
 		this.inoOf = parts.inoOf;

@@ -33,6 +33,7 @@ import {alwaysMutates} from './mutating.ts';
 import {LockGracePeriod} from './locks/grace-period.ts';
 import {checkClientLocks, type LockFenceParts} from './lock-fence.ts';
 import {InodeResolver} from './inode-resolver.ts';
+import {KnownNames} from './known-names.ts';
 import {attributeOperations, checkXattrName, xattrOperations} from './passthrough/attributes.ts';
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
@@ -250,10 +251,11 @@ const withOptionalValidation = (
 };
 
 const passthrough = ({tables}: FilesystemOptions, ctx: ThreadContext): Omit<FilesystemOps, 'isLocal'> => {
-	const {inodes, handles, directories} = tables;
+	const {inodes, handles, directories, knownFiles} = tables;
 
 	const forget = (nodeid: number, count: number): void => {
 		for (const freed of inodes.forget(nodeid, count)) for (const fd of directories.drop(freed)) close(fd);
+		if (!inodes.isUsed(nodeid)) for (const fd of knownFiles.drop(nodeid)) close(fd);
 	};
 
 	const releaseHandle = (fh: number): void => {
@@ -290,13 +292,17 @@ const LOSS_LOG_TIMEOUT_MS = 500;
 const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 	const {inodes, handles, held, directories, root, gate} = options.tables;
 	const {writeWaitMs: waitMs, isAnswered, isResent, onDisconnect, beforeSlowCall, checkLinkedWrite} = options;
-	const resolver = new InodeResolver(inodes, handles, directories, {root, gate});
+	// After ESTALE the kernel repeats the path walk only once, so that walk must reach the servers.
+	const resolver: InodeResolver = new InodeResolver(inodes, handles, directories, {root, gate}, dentry =>
+		names.forget(dentry),
+	);
 	const lease = new LeaseClient({
 		...options.tables,
 		channel: options.leaseChannel,
 		resolver,
 		extendDeadline: options.extendDeadline,
 	});
+	const names = new KnownNames({...options.tables, resolver, lease});
 	const announce = (generation: number): 0 | Errno => lease.announce(generation);
 	const guard = new Guard({
 		gate,
@@ -336,6 +342,7 @@ const createThreadParts = (options: FilesystemOptions): ThreadParts => {
 		connections,
 		guard,
 		lease,
+		names,
 		checkLinkedWrite,
 		onLockConfirmation: options.onLockConfirmation,
 	});

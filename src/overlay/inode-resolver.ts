@@ -41,7 +41,8 @@ const SEARCH_MS = 1000;
 const DIRECTORY_SEARCH_MS = 5000;
 
 const METADATA = cstring(METADATA_DIRECTORY);
-const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
+/** The open(2) flags for a descriptor that only identifies a file. */
+export const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 
 /**
  * Calls statx(2) on a name without following symbolic links. A private mount looks the name up on all servers.
@@ -109,12 +110,23 @@ export class InodeResolver {
 	readonly #handles: HandleTable;
 	readonly #directories: DirectoryCache;
 	readonly #heals: HealState | undefined;
+	readonly #onStaleName: ((dentry: Dentry) => void) | undefined;
 	#hidden: HiddenDirectoryCheck | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
-	/** @param heals Omit to always trust an ENOENT. */
-	constructor(inodes: InodeTable, handles: HandleTable, directories: DirectoryCache, heals?: HealState) {
+	/**
+	 * @param heals Omit to always trust an ENOENT.
+	 * @param onStaleName Called when a file's last known name no longer refers to it.
+	 */
+	constructor(
+		inodes: InodeTable,
+		handles: HandleTable,
+		directories: DirectoryCache,
+		heals?: HealState,
+		onStaleName?: (dentry: Dentry) => void,
+	) {
+		this.#onStaleName = onStaleName;
 		this.#inodes = inodes;
 		this.#handles = handles;
 		this.#directories = directories;
@@ -219,11 +231,7 @@ export class InodeResolver {
 	}
 
 	#withCached<T>(nodeid: number, generation: number, open: () => number, use: (fd: number) => T): T | Errno {
-		const key = {nodeid, inodeGeneration: 0, generation};
-		const cached = this.#directories.pin(key);
-		if (cached !== undefined) return this.#usePinned(cached, use);
-		const fd = open();
-		return isErrno(fd) ? fd : this.#usePinned(this.#directories.add(key, fd), use);
+		return this.#directories.use({nodeid, inodeGeneration: 0, generation}, open, use);
 	}
 
 	#usePinned<T>(pinned: PinnedDirectory, use: (fd: number) => T): T {
@@ -378,6 +386,7 @@ export class InodeResolver {
 			const current = dentry;
 			const found = this.inDirectory(current.parent, generation, fd => use(fd, current));
 			if (found !== ESTALE && found !== ENOENT) return found;
+			this.#onStaleName?.(current);
 			const next = this.#inodes.getDentry(nodeid);
 			const moved = next !== undefined && (next.parent !== current.parent || !next.name.equals(current.name));
 			if (!moved || tries === TRIES) return ESTALE;

@@ -121,6 +121,11 @@ export class LeaseClient {
 		return Math.max(0, Math.floor(this.#endMs - ROUNDING_MS - monotonicMs()));
 	}
 
+	/** When the current request's lease ends; 0 if it has none. */
+	get endMs(): number {
+		return this.#endMs;
+	}
+
 	/** Returns `Lease.period` if the current request's lease covers this inode, and otherwise 0. */
 	getPeriod(nodeid: number): number {
 		return this.#scope === WHOLE_TREE || this.#scope === this.#scopes.peek(nodeid).scope ? this.#period : 0;

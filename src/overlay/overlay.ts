@@ -33,7 +33,7 @@ import {RemovedFiles} from './validation/removed-files.ts';
 import {type Validation, handleValidationMessage} from './validation/validator-client.ts';
 import {mirrorGeneration, mirrorSerial, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
-import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
+import {DIRECTORIES_MAX, KNOWN_FILES_MAX} from './tables/directory-fds.ts';
 import {GenerationRoot, SpareRootThread} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
 import {resolvePath} from './tables/inode-table.ts';
@@ -110,8 +110,8 @@ interface OverlayStats extends SessionStats {
 }
 
 const DEFAULT_DESCRIPTORS = 1024;
-/** Descriptors reserved for cached directories, sockets, logs, /dev/fuse and temporary use by workers. */
-const RESERVED_DESCRIPTORS = DIRECTORIES_MAX + 512;
+/** Descriptors reserved for cached directories and files, sockets, logs, /dev/fuse and temporary use by workers. */
+const RESERVED_DESCRIPTORS = DIRECTORIES_MAX + KNOWN_FILES_MAX + 512;
 const HANDLES_MIN = 256;
 
 /** Reads the soft RLIMIT_NOFILE, which Node.js raises to the hard limit at startup. */

@@ -11,7 +11,7 @@ import {CachedPages, createPageBuffer} from './tables/cached-pages.ts';
 import {StatusBuffer, createStatusBuffer} from './tables/status-buffer.ts';
 import {createConnectionBuffer} from './locks/brick-connections.ts';
 import {createRootBuffer, CurrentRoot} from './tables/current-root.ts';
-import {createDirectoryBuffer, DirectoryCache} from './tables/directory-fds.ts';
+import {createDirectoryBuffer, DirectoryCache, KNOWN_FILES_MAX} from './tables/directory-fds.ts';
 import {createDirtyHandleBuffer, DirtyHandles} from './tables/dirty-handles.ts';
 import {createLookupBuffer} from './stages/follow-directories.ts';
 import {createReplayBuffer} from './stages/inotify-replay.ts';
@@ -33,6 +33,7 @@ import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
 import {createFailureBuffer, FailedCalls} from './tables/failed-calls.ts';
+import {createNameBuffer, NameTable} from './tables/name-table.ts';
 import {createRecentBuffer, RecentFiles} from './tables/recent-files.ts';
 
 /** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
@@ -85,6 +86,8 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number) =
 	pages: createPageBuffer(INODES_MAX),
 	hold: createHoldBuffer(),
 	recent: createRecentBuffer(),
+	nameTable: createNameBuffer(),
+	knownFiles: createDirectoryBuffer(KNOWN_FILES_MAX),
 });
 
 /** One thread's views of the shared buffers. */
@@ -128,5 +131,7 @@ export const openTables = (state: OverlayBuffers) => {
 		pages: new CachedPages(state.pages),
 		hold: new ChangeHold(state.hold),
 		recent: new RecentFiles(state.recent),
+		nameTable: new NameTable(state.nameTable),
+		knownFiles: new DirectoryCache(state.knownFiles),
 	};
 };

@@ -47,7 +47,7 @@ const DEFER_OPEN_MS = LEASE_MARGIN_MS / 2;
 
 const {state, stop: stopBuffer} = workerData as RootThreadData;
 const stop = new Int32Array(stopBuffer);
-const {root, directories, handles, held, inodes} = openTables(state);
+const {root, directories, knownFiles, handles, held, inodes} = openTables(state);
 const attributes = Buffer.alloc(STATX_SIZE);
 const filesystem = Buffer.alloc(STATFS_SIZE);
 
@@ -142,17 +142,17 @@ const closeAll = (descriptors: readonly number[]): void => {
 	for (const fd of descriptors) close(fd);
 };
 
-const sweepDirectories = (): void => closeAll(directories.sweep(generation));
+const sweepCaches = (): void => closeAll([...directories.sweep(generation), ...knownFiles.sweep(generation)]);
 
 const cleanUp = (): void => {
 	while (Atomics.load(stop, 0) !== ROOT_ENDED) {
-		sweepDirectories();
+		sweepCaches();
 		closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
 		if (!handles.hasGeneration(generation)) break;
 		Atomics.wait(stop, 0, ROOT_SUPERSEDED, SWEEP_EVERY_MS);
 	}
 	if (Atomics.load(stop, 0) === ROOT_ENDED) closeAll(handles.takeAll(generation));
-	sweepDirectories();
+	sweepCaches();
 };
 
 const run = (mounted: MountedRoot): void => {

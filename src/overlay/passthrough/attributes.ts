@@ -15,7 +15,7 @@ import {Errno, isErrno} from '../../system/posix/errno.ts';
 import {ftruncate, O} from '../../system/posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../system/posix/libc.ts';
 import {readlinkat} from '../../system/posix/names.ts';
-import {STATX, S_IFDIR, S_IFLNK} from '../../system/posix/statx.ts';
+import {STATX, S_IFDIR, S_IFLNK, S_IFREG} from '../../system/posix/statx.ts';
 import {
 	getxattr,
 	isUserVisibleXattr,
@@ -125,6 +125,18 @@ export const attributeOperations = (
 		return result === 0;
 	};
 
+	/** Reads an inode's attributes into `ctx.statx`. Returns as `InodeResolver.attributes`. */
+	const statInode = (nodeid: number, generation: number): 0 | Errno => {
+		// Directories and open files have a descriptor already.
+		const needsLookup = inodes.getType(nodeid) === S_IFREG && !ctx.handles.isOpen(nodeid);
+		const dentry = needsLookup ? inodes.getDentry(nodeid) : undefined;
+		const isKnown =
+			dentry !== undefined &&
+			ctx.names.stat(dentry, generation, ctx.statx) === 0 &&
+			ctx.findNodeid() === nodeid;
+		return isKnown ? 0 : resolver.attributes(nodeid, generation, ctx.statx);
+	};
+
 	const resizeInode = (nodeid: number, change: SetAttr, size: bigint, generation: number): 0 | Errno => {
 		const {fh} = change;
 		if (fh === undefined)
@@ -207,7 +219,7 @@ export const attributeOperations = (
 			}
 			const result = guard.read(generation =>
 				fh === undefined
-					? mapReconnectError(resolver.attributes(nodeid, generation, ctx.statx))
+					? mapReconnectError(statInode(nodeid, generation))
 					: reopener.withHandle(fh, generation, ({fd}) => statDescriptor(fd, ctx.statx, true)),
 			);
 			if (result === Errno.ESTALE && statRemovedDirectory(nodeid))

@@ -86,6 +86,7 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 		create(caller, parent, name, flags, mode) {
 			const checked = checkName(parent, name);
 			if (isErrno(checked)) return checked;
+			using change = ctx.names.beginChange({parent, name});
 			let isCreated = false;
 			let wasAttempted = guard.isResent();
 			return guard.mutate<CreateReply | Errno>(
@@ -104,7 +105,10 @@ export const fileOperations = (ctx: ThreadContext): FileOperations => {
 						if (isErrno(fd)) return fd;
 						isCreated = true;
 						ctx.directoryChanged(parent, directory, generation);
-						return buildCreateReply(caller, fd, flags, generation, () => ctx.entry(parent, name));
+						const reply = buildCreateReply(caller, fd, flags, generation, () => ctx.entry(parent, name));
+						if (!isErrno(reply) && ctx.isNewFile)
+							ctx.names.noteCreation(change, reply.entry.nodeid, fd, generation);
+						return reply;
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node created the file. With O_EXCL, only one caller may succeed.

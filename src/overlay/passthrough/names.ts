@@ -12,26 +12,30 @@ import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
+import {type NameChange} from '../tables/name-table.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock, withNameLock} from './cluster-lock.ts';
-import {KnownDirectories} from './known-directories.ts';
 
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 
 const createLookup = (ctx: ThreadContext): FilesystemOps['lookup'] => {
-	const {guard, resolver, inodes} = ctx;
+	const {guard, resolver, inodes, names} = ctx;
 
-	const known = new KnownDirectories(ctx);
+	const askServers = (caller: Caller, directory: number, {parent, name}: Dentry): Entry | Errno => {
+		const entry = ctx.lookUpEntry(directory, parent, name, caller);
+		if (isErrno(entry)) return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
+		// These can be the times of a replaced file (GLUSTER.md G40), so the kernel must get them with GETATTR.
+		const mayBeWrong = entry.attrTimeoutMs > 0 && inodes.getType(entry.nodeid) !== S_IFDIR;
+		return mayBeWrong ? {...entry, attrTimeoutMs: 0} : entry;
+	};
+
 	const inDirectory = (caller: Caller, generation: number, parent: number, name: Buffer): Entry | Errno =>
 		resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
 			if (ctx.root.stale) ctx.directoryChanged(parent, directory, generation);
-			if (known.stat(parent, name, generation)) return ctx.entry(parent, name, caller);
-			const entry = ctx.lookUpEntry(directory, parent, name, caller);
-			if (isErrno(entry)) return entry === Errno.ENOENT ? ctx.negativeEntry() : entry;
-			known.add(parent, name, entry);
-			// These can be the times of a replaced file (GLUSTER.md G40), so the kernel must get them with GETATTR.
-			const mayBeWrong = entry.attrTimeoutMs > 0 && inodes.getType(entry.nodeid) !== S_IFDIR;
-			return mayBeWrong ? {...entry, attrTimeoutMs: 0} : entry;
+			const dentry = {parent, name};
+			const known = names.stat(dentry, generation, ctx.statx);
+			if (known !== undefined) return known === 0 ? ctx.entry(parent, name, caller) : ctx.negativeEntry();
+			return names.lookUp(dentry, generation, () => askServers(caller, directory, dentry));
 		});
 
 	/**
@@ -116,7 +120,7 @@ const hasMoved = (before: RenameFiles, now: RenameFiles): boolean =>
 
 /** Creates the handlers for LOOKUP and for namespace changes. */
 export const nameOperations = (ctx: ThreadContext): NameOperations => {
-	const {guard, resolver, inodes} = ctx;
+	const {guard, resolver, inodes, names} = ctx;
 	/**
 	 * Returns the file that a crashed process had recorded under the name. The kernel looked it up before sending the
 	 * request.
@@ -135,6 +139,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	): Entry | Errno => {
 		const checked = checkName(parent, name);
 		if (isErrno(checked)) return checked;
+		using _change = names.beginChange({parent, name});
 		const done = {made: false, tried: guard.isResent()};
 		const run = (generation: number): Entry | Errno =>
 			resolver.inDirectory(parent, generation, (directory): Entry | Errno => {
@@ -190,6 +195,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	const remove = (parent: number, name: Buffer, flags: number): 0 | Errno => {
 		const checked = checkName(parent, name);
 		if (isErrno(checked)) return checked;
+		using change = names.beginChange({parent, name});
 		ctx.removed = null;
 		let isFromCrash = guard.isResent();
 		let tried: FileAtName | undefined = isFromCrash ? recordedFile(parent, name) : undefined;
@@ -207,6 +213,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 					if (result === Errno.ENOENT) tried = undefined;
 					if (result < 0) return resolver.confirmEnoent(result, directory, name);
 					if (victim.nodeid !== 0) inodes.recordUnlink(victim.nodeid, parent, name, victim.last);
+					names.noteRemoval(change);
 					ctx.directoryChanged(parent, directory, generation);
 					return 0;
 				}),
@@ -225,6 +232,8 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 	};
 
 	const renameBetween = (from: Dentry, to: Dentry, flags: number): 0 | Errno => {
+		using fromChange = names.beginChange(from);
+		using toChange = names.beginChange(to);
 		const isExclusive = flags === RENAME.NOREPLACE;
 		const backingFlags = isExclusive && ctx.root.isFuse ? 0 : flags;
 		let isFromCrash = guard.isResent();
@@ -259,11 +268,17 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			resolver.inDirectory(from.parent, generation, fd =>
 				resolver.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
 			);
-		const statBoth = (fd: number, newFd: number): RenameFiles | Errno => {
-			const source = describeFile(resolver.statName(fd, from.name, ctx.statx));
+		/** @param knownIn The generation, if known names need no lookup. */
+		const statBoth = (fd: number, newFd: number, knownIn?: number): RenameFiles | Errno => {
+			const describe = (change: NameChange, directory: number, dentry: Dentry): FileAtName | Errno => {
+				const known =
+					knownIn === undefined ? undefined : names.statBefore(change, dentry, knownIn, ctx.statx);
+				return describeFile(known ?? resolver.statName(directory, dentry.name, ctx.statx));
+			};
+			const source = describe(fromChange, fd, from);
 			if (isErrno(source)) return source;
 			const sourceAttributes = source.ino === 0n ? undefined : decodeStatx(ctx.statx);
-			const target = describeFile(resolver.statName(newFd, to.name, ctx.statx));
+			const target = describe(toChange, newFd, to);
 			return isErrno(target) ? target : {source, target, sourceAttributes};
 		};
 		const recordRename = (
@@ -273,6 +288,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			newFd: number,
 		): 0 => {
 			ctx.moved = sourceAttributes ?? null;
+			if ((flags & RENAME.EXCHANGE) === 0) names.noteRename(fromChange, toChange);
 			// rename(2) does nothing for two links to one file.
 			if (source.nodeid === 0 || source.nodeid !== target.nodeid) {
 				if (target.nodeid !== 0) {
@@ -325,7 +341,15 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 						(to.parent === from.parent ? 0 : ctx.checkXattrBudget(newFd));
 					if (isErrno(checked)) return checked;
 					return withNameLock(ctx, to, isExclusive ? 'exclusive' : 'shared', generation, () => {
-						const files = statBoth(fd, newFd);
+						// Only the servers know the result of an earlier attempt, and may admit a RENAME_NOREPLACE.
+						const isKnown =
+							!isExclusive &&
+							tried === undefined &&
+							fromChange.before !== undefined &&
+							toChange.before !== undefined;
+						// The request may have waited for longer than its first lease.
+						if (isKnown) ctx.lease.acquire(from.parent);
+						const files = statBoth(fd, newFd, isKnown ? generation : undefined);
 						return !isErrno(files) && files.source.isDirectory
 							? withClusterLock(ctx, 'renames', generation, () =>
 									ctx.lease.whileChangingDirectory(() => rename(statBoth(fd, newFd))),
@@ -377,6 +401,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 		link(_caller, nodeid, newParent, newName) {
 			const checked = checkName(newParent, newName);
 			if (isErrno(checked)) return checked;
+			using _change = names.beginChange({parent: newParent, name: newName});
 			const inBoth = <T>(generation: number, use: (fd: number, directory: number) => T): T | Errno =>
 				resolver.inDirectory(newParent, generation, directory =>
 					resolver.withFile(nodeid, generation, fd => use(fd, directory), true),

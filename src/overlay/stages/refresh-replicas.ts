@@ -50,7 +50,7 @@ class ReplicaRefresher {
 		const period = lease.getPeriod(nodeid);
 		if (period !== 0 && this.#periods[nodeid] === period) return 0;
 		const isDirectory = nodeid === ROOT_NODEID || inodes.getType(nodeid) === S_IFDIR;
-		// A file that is not open is looked up by each request.
+		// A file that is not open is looked up by each request, or once in each period by `KnownNames`.
 		if (!isDirectory && !handles.isOpen(nodeid)) return 0;
 		const result = guard.read(generation =>
 			isDirectory ? this.#refreshDirectory(nodeid, generation) : this.#refreshFile(nodeid, generation),

@@ -1,11 +1,11 @@
 /**
- * A set-associative cache of O_PATH directory descriptors, shared by all threads. Each entry belongs to one generation
- * and is pinned while in use.
+ * A set-associative cache of O_PATH descriptors, shared by all threads. Each entry belongs to one generation and is
+ * pinned while in use.
  */
+import {type Errno, isErrno} from '../../system/posix/errno.ts';
 import {close} from '../../system/posix/files.ts';
 import {SharedLock} from '../../system/util/shared-lock.ts';
 
-const SETS = 256;
 const WAYS = 4;
 const WORDS = 8;
 const NODEID = 0;
@@ -21,12 +21,13 @@ const LOCK = 0;
 const CLOCK = 1;
 const HEADER = 8;
 
-/** Capacity of the cache. */
-export const DIRECTORIES_MAX = SETS * WAYS;
+/** Capacities of the caches for directories, and for the files of `KnownNames`. */
+export const DIRECTORIES_MAX = 256 * WAYS;
+export const KNOWN_FILES_MAX = 32 * WAYS;
 
 /** Allocates the shared memory for `DirectoryCache`. */
-export const createDirectoryBuffer = (): SharedArrayBuffer =>
-	new SharedArrayBuffer((HEADER + SETS * WAYS * WORDS) * Int32Array.BYTES_PER_ELEMENT);
+export const createDirectoryBuffer = (capacity = DIRECTORIES_MAX): SharedArrayBuffer =>
+	new SharedArrayBuffer((HEADER + capacity * WORDS) * Int32Array.BYTES_PER_ELEMENT);
 
 /** A pinned descriptor. If `slot` is -1, the cache was full and the caller must close it. */
 export interface PinnedDirectory {
@@ -45,6 +46,7 @@ export interface DirectoryKey {
 export class DirectoryCache {
 	readonly #shared: Int32Array;
 	readonly #lock: SharedLock;
+	readonly #sets: number;
 	readonly #discard: (fd: number) => void;
 
 	/** @param discard Closes a descriptor. */
@@ -52,6 +54,7 @@ export class DirectoryCache {
 		this.#discard = discard;
 		this.#shared = new Int32Array(buffer);
 		this.#lock = new SharedLock(this.#shared, LOCK);
+		this.#sets = (this.#shared.length - HEADER) / (WAYS * WORDS);
 	}
 
 	/** Pins a cached descriptor until `unpin`. Returns undefined on a miss. */
@@ -93,6 +96,25 @@ export class DirectoryCache {
 		return pinned;
 	}
 
+	/**
+	 * Runs `use` with a cached descriptor.
+	 * @param open Called on a miss. Its negative errno is returned.
+	 */
+	use<T>(key: DirectoryKey, open: () => number, use: (fd: number) => T): T | Errno {
+		let pinned = this.pin(key);
+		if (pinned === undefined) {
+			const fd = open();
+			if (isErrno(fd)) return fd;
+			pinned = this.add(key, fd);
+		}
+		try {
+			return use(pinned.fd);
+		} finally {
+			if (pinned.slot < 0) this.#discard(pinned.fd);
+			else this.unpin(pinned);
+		}
+	}
+
 	/** Releases a pin from `pin` or `add`. */
 	unpin(pinned: PinnedDirectory): void {
 		if (pinned.slot < 0) return;
@@ -115,7 +137,7 @@ export class DirectoryCache {
 	}
 
 	#at(nodeid: number, way: number): number {
-		return HEADER + ((nodeid & (SETS - 1)) * WAYS + way) * WORDS;
+		return HEADER + ((nodeid % this.#sets) * WAYS + way) * WORDS;
 	}
 
 	#pin(key: DirectoryKey): PinnedDirectory | undefined {

@@ -52,6 +52,7 @@ const runWithLostReply = (
 		guard,
 		root: {isFuse: true},
 		inoOf: () => 0n,
+		names: {beginChange: () => new DisposableStack(), noteRename: () => undefined},
 		resolver: {
 			withNameLockFile: (_generation: number, _open: unknown, use: (fd: number) => unknown) => use(file),
 			closeNameLockFile: () => undefined,

@@ -40,6 +40,7 @@ const setUp = (t: ExecutionContext, lockFlags: string) => {
 		guard: {isResent: () => false, isAnswered: () => false, mutate: (run: (at: number) => unknown) => run(1)},
 		root: {isFuse: true},
 		lease: {isInCluster: true},
+		names: {beginChange: () => new DisposableStack()},
 		resolver: {
 			inDirectory: use,
 			withFile: use,
