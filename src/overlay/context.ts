@@ -9,6 +9,7 @@ import {type GateReader} from '../membership/gate.ts';
 import {close, O, openat} from '../system/posix/files.ts';
 import {type HandleReopener} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
+import {type BurstLocks} from './tables/burst-locks.ts';
 import {type CurrentRoot} from './tables/current-root.ts';
 import {type Guard} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
@@ -40,6 +41,7 @@ export interface ThreadContextParts {
 	readonly gate: GateReader;
 	readonly lease: LeaseClient;
 	readonly names: KnownNames;
+	readonly burstLocks: BurstLocks;
 	/** Calls `FormerNameRemover.checkWrite` on the main thread. Undefined if this node is no member of a cluster. */
 	readonly checkLinkedWrite: ((path: Buffer) => 0 | Errno) | undefined;
 	/** Called when a holder repeats its flock(2). */
@@ -63,6 +65,7 @@ export class ThreadContext {
 	readonly guard: Guard;
 	readonly lease: LeaseClient;
 	readonly names: KnownNames;
+	readonly burstLocks: BurstLocks;
 	readonly dirtyQueue: DirtyQueue;
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly onLockConfirmation: ThreadContextParts['onLockConfirmation'];
@@ -103,6 +106,7 @@ export class ThreadContext {
 		this.#gate = parts.gate;
 		this.lease = parts.lease;
 		this.names = parts.names;
+		this.burstLocks = parts.burstLocks;
 		this.#checkLinkedWrite = parts.checkLinkedWrite;
 		this.dirtyQueue = parts.dirtyQueue;
 		this.inoOf = parts.inoOf;

@@ -141,6 +141,13 @@ export class LeaseClient {
 		return !this.#parts.leases.isOutdated(scope, this.#scopes.layout);
 	}
 
+	/** Whether no other node is known to change the scope of an inode. Only a hint. Sends no request. */
+	seemsAlone(nodeid: number): boolean {
+		const {leases, gate} = this.#parts;
+		const lease = leases.getLease(this.#scopes.peek(nodeid).scope, this.#scopes.layout);
+		return gate.syncEpoch !== 0 && lease?.source !== 'uncached';
+	}
+
 	/** See `LeaseTable.whileChangingDirectory`. */
 	whileChangingDirectory<T>(run: () => T): T {
 		return this.#parts.leases.whileChangingDirectory(run);

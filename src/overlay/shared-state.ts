@@ -33,6 +33,7 @@ import {createStagingBuffer, StagingTable} from './tables/staging-table.ts';
 import {createWriteCountBuffer, WriteCounts} from './tables/write-counts.ts';
 import {ChangeHold, createHoldBuffer} from './tables/change-hold.ts';
 import {createFailureBuffer, FailedCalls} from './tables/failed-calls.ts';
+import {BurstLocks, createBurstBuffers} from './tables/burst-locks.ts';
 import {createNameBuffer, NameTable} from './tables/name-table.ts';
 import {createRecentBuffer, RecentFiles} from './tables/recent-files.ts';
 
@@ -88,6 +89,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number) =
 	recent: createRecentBuffer(),
 	nameTable: createNameBuffer(),
 	knownFiles: createDirectoryBuffer(KNOWN_FILES_MAX),
+	...createBurstBuffers(),
 });
 
 /** One thread's views of the shared buffers. */
@@ -133,5 +135,6 @@ export const openTables = (state: OverlayBuffers) => {
 		recent: new RecentFiles(state.recent),
 		nameTable: new NameTable(state.nameTable),
 		knownFiles: new DirectoryCache(state.knownFiles),
+		burstLocks: new BurstLocks(state),
 	};
 };

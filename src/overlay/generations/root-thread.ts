@@ -47,7 +47,7 @@ const DEFER_OPEN_MS = LEASE_MARGIN_MS / 2;
 
 const {state, stop: stopBuffer} = workerData as RootThreadData;
 const stop = new Int32Array(stopBuffer);
-const {root, directories, knownFiles, handles, held, inodes} = openTables(state);
+const {root, directories, knownFiles, burstLocks, handles, held, inodes} = openTables(state);
 const attributes = Buffer.alloc(STATX_SIZE);
 const filesystem = Buffer.alloc(STATFS_SIZE);
 
@@ -120,11 +120,13 @@ const runMainLoop = (fd: number): void => {
 		if (held.mayHaveLocks) return LOCKS_EVERY_MS;
 		return handles.hasRetired ? SWEEP_EVERY_MS : Infinity;
 	};
+	const getSleepMs = (): number => Math.min(nextDelayMs(), burstLocks.getRemainingMs(generation));
 	for (
 		let requestCount = root.requests;
 		Atomics.load(stop, 0) === ROOT_RUN;
-		requestCount = root.awaitRequest(requestCount, nextDelayMs())
+		requestCount = root.awaitRequest(requestCount, getSleepMs())
 	) {
+		burstLocks.releaseExpired(generation);
 		if (root.generation !== generation) continue;
 		currentSinceMs ??= steadyMs();
 		locksMoved ||= moveLocks();
@@ -134,7 +136,7 @@ const runMainLoop = (fd: number): void => {
 		openDeferredHandles();
 		maintainLocks(reclaimer);
 		if (handles.hasRetired) closeAll(handles.takeRetired(generation, RETIRED_GRACE_MS));
-		if (nextDelayMs() === Infinity) compactHeapBeforeSleep();
+		if (getSleepMs() === Infinity) compactHeapBeforeSleep();
 	}
 };
 
@@ -142,7 +144,10 @@ const closeAll = (descriptors: readonly number[]): void => {
 	for (const fd of descriptors) close(fd);
 };
 
-const sweepCaches = (): void => closeAll([...directories.sweep(generation), ...knownFiles.sweep(generation)]);
+const sweepCaches = (): void => {
+	burstLocks.release(generation);
+	closeAll([...directories.sweep(generation), ...knownFiles.sweep(generation)]);
+};
 
 const cleanUp = (): void => {
 	while (Atomics.load(stop, 0) !== ROOT_ENDED) {

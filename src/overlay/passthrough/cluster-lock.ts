@@ -2,10 +2,10 @@
 import {crc32} from 'node:zlib';
 import {openOrCreate} from '../../system/backing/open-or-create.ts';
 import {Errno, isErrno} from '../../system/posix/errno.ts';
-import {O, openat} from '../../system/posix/files.ts';
+import {close, O, openat} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../system/posix/locks.ts';
-import {closeAfter} from '../../system/posix/blocking.ts';
+import {closeAfter, reopen} from '../../system/posix/blocking.ts';
 import {type ThreadContext} from '../context.ts';
 import {pause} from '../guard.ts';
 import {mapReconnectError} from '../reopen-handles.ts';
@@ -16,6 +16,8 @@ const LOCK_MODE = 0o600;
 const WAIT_MS = 6000;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 16;
+/** The bytes of one directory's names differ only in the bits of the name's CRC-32. */
+const NAME_BITS = 32n;
 
 /** Polls for a lock, because a blocking call cannot be cancelled. */
 const acquireLock = (tryLock: () => 0 | Errno): 0 | Errno => {
@@ -60,12 +62,50 @@ export const withClusterLock = <T>(
 	});
 };
 
+const openNameLocks = (metadata: number): number => openLockFile(metadata, 'names');
+
+/** Returns a new descriptor with a shared lock on all names in a range of `BurstLocks`, or a negative errno. Never waits. */
+const lockRange = ({resolver}: ThreadContext, range: number, generation: number): number => {
+	const fd = resolver.withNameLockFile(generation, openNameLocks, shared => reopen(shared, O.RDONLY));
+	if (isErrno(fd)) return fd;
+	const locked = ofdSetLock(fd, F.RDLCK, BigInt(range) << NAME_BITS, (BigInt(range + 1) << NAME_BITS) - 1n);
+	if (locked === 0) return fd;
+	close(fd);
+	return locked;
+};
+
+/** Runs `change` under the shared lock on all names of a directory, if it belongs to a burst. Otherwise returns a negative errno. */
+const withBurstLock = <T>(
+	ctx: ThreadContext,
+	parent: number,
+	range: number,
+	generation: number,
+	change: () => T,
+): {readonly result: T | Errno} | Errno => {
+	const {burstLocks, lease, root} = ctx;
+	const isInBurst = burstLocks.countCreation(range);
+	let isNew = false;
+	const lock = (): number => {
+		// One lock after another would starve another node's RENAME_NOREPLACE.
+		isNew = isInBurst && lease.seemsAlone(parent);
+		return isNew ? lockRange(ctx, range, generation) : Errno.EAGAIN;
+	};
+	return burstLocks.use(range, generation, lock, () => {
+		// The root thread releases the lock.
+		if (isNew) root.wake();
+		return {result: runUnlessAnswered(ctx, change)};
+	});
+};
+
 /**
  * Runs `change`, which may give a file this name, under a cluster-wide lock on the name.
  *
  * GlusterFS has no RENAME_NOREPLACE, so that is a lookup and a rename under the exclusive lock. Every other request that
  * creates a name holds the shared lock, so none takes effect between those two steps. The lock is one byte of
  * `.hekafs/names`. All threads use one descriptor, because the kernel serializes this node's changes of a directory.
+ *
+ * A lease cannot replace the shared lock, because a creation can reach the servers after the lease has ended. A burst of
+ * creations instead shares one lock on all names of the directory; see `BurstLocks`.
  * @returns As `withClusterLock`.
  */
 export const withNameLock = <T>(
@@ -79,20 +119,21 @@ export const withNameLock = <T>(
 	if (!root.isFuse || !lease.isInCluster) return change();
 	// All nodes and versions must compute the same offset.
 	const byte = BigInt.asUintN(62, ctx.inoOf(parent) ^ BigInt(crc32(name)));
+	if (mode === 'exclusive') ctx.burstLocks.release(generation);
+	else {
+		const done = withBurstLock(ctx, parent, Number(byte >> NAME_BITS), generation, change);
+		if (!isErrno(done)) return done.result;
+	}
 	const lock = {wasReleased: false};
-	const result = resolver.withNameLockFile(
-		generation,
-		metadata => openLockFile(metadata, 'names'),
-		fd => {
-			const locked = acquireLock(() => ofdSetLock(fd, mode === 'shared' ? F.RDLCK : F.WRLCK, byte, byte));
-			if (isErrno(locked)) return locked;
-			try {
-				return runUnlessAnswered(ctx, change);
-			} finally {
-				lock.wasReleased = ofdSetLock(fd, F.UNLCK, byte, byte) === 0;
-			}
-		},
-	);
+	const result = resolver.withNameLockFile(generation, openNameLocks, fd => {
+		const locked = acquireLock(() => ofdSetLock(fd, mode === 'shared' ? F.RDLCK : F.WRLCK, byte, byte));
+		if (isErrno(locked)) return locked;
+		try {
+			return runUnlessAnswered(ctx, change);
+		} finally {
+			lock.wasReleased = ofdSetLock(fd, F.UNLCK, byte, byte) === 0;
+		}
+	});
 	// A descriptor is not open on a brick that was down at the time. Closing it also frees a lock that has remained.
 	if (!lock.wasReleased) resolver.closeNameLockFile();
 	return result;

@@ -125,10 +125,21 @@ export class DirectoryCache {
 
 	/**
 	 * Removes the unpinned entries of a generation.
+	 * @param kept A node ID whose entries stay.
 	 * @returns Their descriptors, which the caller must close.
 	 */
-	sweep(generation: number): number[] {
-		return this.#evict(HEADER, this.#shared.length, GENERATION, generation);
+	sweep(generation: number, kept = 0): number[] {
+		return this.#evict(HEADER, this.#shared.length, GENERATION, generation, kept);
+	}
+
+	/** Whether a generation has any entry. */
+	hasGeneration(generation: number): boolean {
+		const shared = this.#shared;
+		return this.#lock.run(() => {
+			for (let at = HEADER; at < shared.length; at += WORDS)
+				if (shared[at + NODEID] !== 0 && shared[at + GENERATION] === generation) return true;
+			return false;
+		});
 	}
 
 	/** Like `sweep`, for the entries of one inode. */
@@ -158,12 +169,13 @@ export class DirectoryCache {
 	}
 
 	/** Removes the unpinned entries between two word offsets in which a field has a value, and returns their descriptors. */
-	#evict(from: number, to: number, field: number, value: number): number[] {
+	#evict(from: number, to: number, field: number, value: number, kept = 0): number[] {
 		const shared = this.#shared;
 		const closing: number[] = [];
 		this.#lock.run(() => {
 			for (let at = from; at < to; at += WORDS) {
 				if (shared[at + NODEID] === 0 || shared[at + PINS] !== 0 || shared[at + field] !== value) continue;
+				if (shared[at + NODEID] === kept) continue;
 				closing.push(shared[at + DESCRIPTOR]!);
 				shared[at + NODEID] = 0;
 			}

@@ -8,6 +8,7 @@ import {type ThreadContext} from '../../../src/overlay/context.ts';
 import {NOT_DONE, OUTCOME_UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
+import {BurstLocks, createBurstBuffers} from '../../../src/overlay/tables/burst-locks.ts';
 import {Errno} from '../../../src/system/posix/errno.ts';
 import {cstring} from '../../../src/system/posix/libc.ts';
 import {RENAME} from '../../../src/system/posix/names.ts';
@@ -52,6 +53,7 @@ const runWithLostReply = (
 		guard,
 		root: {isFuse: true},
 		inoOf: () => 0n,
+		burstLocks: new BurstLocks(createBurstBuffers()),
 		names: {beginChange: () => new DisposableStack(), noteRename: () => undefined},
 		resolver: {
 			withNameLockFile: (_generation: number, _open: unknown, use: (fd: number) => unknown) => use(file),
