@@ -31,12 +31,12 @@ const setUp = async (t: ExecutionContext) => {
 		remember: (...paths: readonly string[]): void => [...paths, ...paths].forEach(find),
 		isCurrent: (path: string): boolean => find(path) === findOnDisk(path),
 		/** Gives a name to a new file without the overlay. The former file stays linked. */
-		replace(path: string): void {
+		replace: (path: string): void => {
 			if (findOnDisk(path) !== 0n) fs.renameSync(mirror.at(path), mirror.at(`d/hidden${hidden++}`));
 			mirror.write(path, 'other');
 		},
 		/** Lets the lease end, and publishes a new proof. */
-		prove(...foreign: readonly number[]): void {
+		prove: (...foreign: readonly number[]): void => {
 			clock.nowMs += 10 * LEASE_MS;
 			overlay.cover(1, foreign);
 			leases.excludeMirror();

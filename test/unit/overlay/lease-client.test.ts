@@ -1,6 +1,7 @@
 /** Which scopes a worker announces and caches, and its handling of changes that were not announced throughout. */
 import fs from 'node:fs';
 import test from 'ava';
+import {LeaseClient} from '../../../src/overlay/lease-client.ts';
 import {ROOT_NODEID} from '../../../src/overlay/tables/inode-layout.ts';
 import {EMPTY_SETATTR} from '../../../src/overlay/validation/restorer.ts';
 import {ROOT_SCOPE} from '../../../src/store/lease/protocol.ts';
@@ -115,4 +116,17 @@ test('looks a directory up once under a lease, and again after any node may have
 	for (let i = 0; i < 2; i++) lookUp('d/last');
 	t.is(request().rmdir(CALLER, lookUp('d').nodeid, cstring('last')), 0);
 	t.is(lookUp('d/last').nodeid, 0);
+});
+
+test("a node seems alone except in another node's scope, and while the connected bricks differ", async t => {
+	const {tables, gate, cover, lookUp} = await setUp(t);
+	const resolver = {inDirectory: () => Errno.EIO, inMetadataDirectory: () => Errno.EIO};
+	const lease = new LeaseClient({...tables, channel: undefined, resolver});
+	const directories = ['d', 'e'].map(path => lookUp(path).nodeid);
+	lease.begin();
+	const check = (): readonly boolean[] => directories.map(nodeid => lease.seemsAlone(nodeid));
+	cover(1, [scopeOf('d')]);
+	t.deepEqual(check(), [false, true]);
+	gate.set({...VIEW, unhealed: true});
+	t.deepEqual(check(), [false, false]);
 });
