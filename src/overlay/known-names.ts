@@ -21,7 +21,7 @@ import {type LeaseClient} from './lease-client.ts';
 import {type DirectoryCache} from './tables/directory-fds.ts';
 import {type Dentry} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
-import {type NameChange, type NameRecord, type NameTable} from './tables/name-table.ts';
+import {type RunningNameChange, type NameRecord, type NameTable} from './tables/name-table.ts';
 import {type RecentName} from './tables/recent-files.ts';
 
 /** A change that bypasses the overlay does not end the period. */
@@ -58,7 +58,7 @@ export class KnownNames {
 	}
 
 	/** Like `stat`, for the name of a change that has not been attempted yet. A file's times can be those of a lookup. */
-	statBefore(change: NameChange, dentry: Dentry, generation: number, into: Buffer): KnownStat {
+	statBefore(change: RunningNameChange, dentry: Dentry, generation: number, into: Buffer): KnownStat {
 		return this.#stat(dentry, change.before, generation, into, false);
 	}
 
@@ -74,7 +74,7 @@ export class KnownNames {
 	}
 
 	/** Forgets a name that the current request may create or remove. Dispose of the result after the last attempt. */
-	beginChange(dentry: Dentry): NameChange {
+	beginChange(dentry: Dentry): RunningNameChange {
 		return this.#parts.nameTable.beginChange(this.#toKey(dentry));
 	}
 
@@ -84,7 +84,7 @@ export class KnownNames {
 	}
 
 	/** Records that a change has created a regular file, which is open as `fd`. */
-	noteCreation(change: NameChange, nodeid: number, fd: number, generation: number): void {
+	noteCreation(change: RunningNameChange, nodeid: number, fd: number, generation: number): void {
 		const {before} = change;
 		if (before?.nodeid !== 0 || before.generation !== generation) return;
 		change.after = this.#derive(before, this.#identify(nodeid));
@@ -96,13 +96,13 @@ export class KnownNames {
 	}
 
 	/** Records that a change has removed its name. */
-	noteRemoval(change: NameChange): void {
+	noteRemoval(change: RunningNameChange): void {
 		const {before} = change;
 		change.after = before && this.#derive(before, ABSENT);
 	}
 
 	/** Records a successful rename(2) without RENAME_EXCHANGE. */
-	noteRename(from: NameChange, to: NameChange): void {
+	noteRename(from: RunningNameChange, to: RunningNameChange): void {
 		const [source, target] = [from.before, to.before];
 		// rename(2) does nothing for two links to one file.
 		if (source === undefined || target?.period !== source.period || source.ino === target.ino) return;

@@ -12,7 +12,7 @@ import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {isLost, type MutationOutcome, NOT_DONE, OUTCOME_UNKNOWN} from '../guard.ts';
 import {type Dentry, ROOT_NODEID} from '../tables/inode-layout.ts';
-import {type NameChange} from '../tables/name-table.ts';
+import {type RunningNameChange} from '../tables/name-table.ts';
 import {statDescriptor} from '../inode-resolver.ts';
 import {withClusterLock, withNameLock} from './cluster-lock.ts';
 
@@ -270,7 +270,7 @@ export const nameOperations = (ctx: ThreadContext): NameOperations => {
 			);
 		/** @param knownIn The generation, if known names need no lookup. */
 		const statBoth = (fd: number, newFd: number, knownIn?: number): RenameFiles | Errno => {
-			const describe = (change: NameChange, directory: number, dentry: Dentry): FileAtName | Errno => {
+			const describe = (change: RunningNameChange, directory: number, dentry: Dentry): FileAtName | Errno => {
 				const known =
 					knownIn === undefined ? undefined : names.statBefore(change, dentry, knownIn, ctx.statx);
 				return describeFile(known ?? resolver.statName(directory, dentry.name, ctx.statx));

@@ -33,7 +33,7 @@ export interface NameRecord {
 }
 
 /** A running change of a name. The name has no record until disposal. */
-export interface NameChange extends Disposable {
+export interface RunningNameChange extends Disposable {
 	/** The record from the start of the change. Undefined once another change has overlapped with this one. */
 	readonly before: NameRecord | undefined;
 	/** The record to store at disposal, unless another change has overlapped with this one. */
@@ -76,7 +76,7 @@ export class NameTable {
 	}
 
 	/** Call before changing a name. */
-	beginChange(key: RecentName): NameChange {
+	beginChange(key: RecentName): RunningNameChange {
 		const [at, numbers] = [this.#locate(key), this.#numbers];
 		const {before, ended} = this.#lock.run(() => {
 			const found = {before: this.#read(at, key), ended: numbers[at + ENDED_CHANGES]!};
@@ -86,7 +86,7 @@ export class NameTable {
 		});
 		const isAlone = (): boolean => this.#isUndisturbed(at, ended, 1);
 		const getBefore = (): NameRecord | undefined => (this.#lock.run(isAlone) ? before : undefined);
-		const change: NameChange = {
+		const change: RunningNameChange = {
 			get before() {
 				return getBefore();
 			},
