@@ -43,9 +43,9 @@ const BUDGETS = {
 	/** Of two standbys' nodes. Most of it is for following the journal of the leader, which has just created the file. */
 	'waiting for a lock': {perOperation: 0, perSecond: 70},
 	'periodic overwrite': {perOperation: 105, perSecond: 25},
-	'burst of create': {perOperation: 60, perSecond: 80},
-	'burst of overwrite': {perOperation: 65, perSecond: 80},
-	'burst of replace': {perOperation: 100, perSecond: 80},
+	'burst of create': {perOperation: 55, perSecond: 80},
+	'burst of overwrite': {perOperation: 59, perSecond: 80},
+	'burst of replace': {perOperation: 80, perSecond: 80},
 } as const;
 
 /**
@@ -232,6 +232,9 @@ nativeTest(
 		await check('periodic overwrite', async () => overwritePeriodically(store, 2));
 		for (const operation of BURSTS)
 			await check(`burst of ${operation}`, async () => writeInBurst(store, operation, BURST_WRITES));
+		// This RENAME_NOREPLACE would time out if the last burst had kept its lock on the directory's names.
+		await cluster.host(2).run(['mv', '-n', `${ROOT}/work/file`, `${ROOT}/work/moved`]);
+		t.true((await cluster.host(1).run(['ls', `${ROOT}/work`])).includes('moved'));
 		await waitForMirrors(store);
 		await withStatusWriters(store, async () =>
 			check('reading under writers', async () => readTree(store, FILES)),
