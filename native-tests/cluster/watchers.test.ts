@@ -77,6 +77,10 @@ soakTest(
 			},
 		);
 
+		await h1.shell('mkdir /srv/release && echo 1 >/srv/release/f');
+		await h1.hfs(['apply', '/srv/release', `${D}/release`, '--yes']);
+		await inotify.waitForEvents(['CREATE,ISDIR d/release', 'CLOSE_WRITE d/release/f']);
+
 		await h2.exec(['pkill', '-KILL', '-x', 'hekafsd-inotify']);
 		await h1.shell(`echo x >${D}/after`);
 		await inotify.waitForEvents(['CREATE d/after', 'CLOSE_WRITE d/after']);

@@ -88,6 +88,8 @@ nativeTest(
 		git init -q; git add .; git -c user.name=t -c user.email=t@example.org commit -qm first`);
 		const first = await json('umask 077; git -C src archive HEAD | hfs apply - deep/p --yes');
 		t.is(await sh('diff -r --no-dereference first mnt/deep/p; stat -c %a mnt/deep/p'), '755\n');
+		t.regex(await sh(`hfs log --id ${first.id}`), / mkdir deep\/p\/d\n.* create deep\/p\/d\/f\n/);
+		t.regex(await sh('hfs log deep/p/d/f'), / apply deep\/p \(7 changes, /);
 		await sh(`cd src; rm -r d; echo two | tee a b d >${ODD}; tar -czf ../second.tgz .`);
 		const output = await sh(
 			'SUDO_USER=alice hfs apply second.tgz deep/p --yes --diff --delete -m "second release"',

@@ -1,8 +1,10 @@
 /** Assembles the journal, the history, the mirror, the leases, the snapshots, the transactions and the watches. */
 import {type NodeUuid} from '../membership/ids.ts';
+import {type PeerContact} from '../membership/peer-answer.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Backing} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';
+import {VERSION} from '../system/version.ts';
 import {LastBackup} from './backup/last-backup.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
@@ -74,6 +76,7 @@ export interface StoreOptions
 		listServerClocks: ClusterClockOptions['listSamples'];
 		reports(): readonly StatusReport[];
 		members(): readonly Member[];
+		listContacts(): readonly PeerContact[];
 		pollAll(): Promise<unknown>;
 	};
 	readonly members: KeyedMembers;
@@ -178,6 +181,11 @@ export class Store {
 			mirrorDirectory: getMirrorDirectory(settings.state),
 			awaitMirrorDisk: async () => this.mirror?.awaitDisk(),
 			isServer: () => this.#isServer,
+			// A member of 0.6.0 would not wait for the hooks of the packed paths, and could serve a part of them without quorum.
+			mayPackRecords() {
+				const versions = new Map(options.discovery.listContacts().map(({uuid, version}) => [uuid, version]));
+				return options.members.listOthers().every(uuid => versions.get(uuid) === VERSION);
+			},
 			requireLocks: async pid => this.#overlay!.requireLocks(pid),
 		});
 		this.changes = new Changes({

@@ -245,6 +245,7 @@ export class SimulatedStore {
 			bindWriters,
 			mirrorDirectory: '',
 			isServer: () => true,
+			mayPackRecords: () => true,
 			requireLocks: async () => Promise.resolve(),
 		});
 		this.changes = new Changes({

@@ -97,8 +97,9 @@ const streamLog = async (
 	// Records that arrive while the journals are read are buffered. Other nodes' records arrive late, so they may be
 	// duplicates.
 	const sent = new Set<string>();
+	// The paths of a new directory share a counter.
 	const recordKey = (each: LogLine): string =>
-		each.kind === 'record' ? `${each.node} ${each.record.counter}` : '';
+		each.kind === 'record' ? `${each.node} ${each.record.counter} ${each.record.path?.join() ?? ''}` : '';
 	const buffered: LogLine[] = [];
 	let onLine = (each: LogLine): void => void buffered.push(each);
 	const onMemberLine = (each: LogLine): void => {

@@ -3,6 +3,7 @@
  * mount, where the overlay turns it into a no-op. That process runs only while there are watchers.
  */
 import {findMount} from '../../gluster/mount-point.ts';
+import {expandRecord} from '../../store/journal/contents.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';
 import {type JournalFiles} from '../../store/journal/ports.ts';
 import {isRetryable} from '../../store/availability.ts';
@@ -280,7 +281,7 @@ export class InotifyReplay {
 	addRemoteRecords(records: readonly JournalRecord[]): void {
 		if (this.#task === undefined) return;
 		const sinceMs = this.#clock.now();
-		for (const record of records) this.#received.push({record, sinceMs});
+		for (const record of records.flatMap(expandRecord)) this.#received.push({record, sinceMs});
 		if (records.length === 0) return;
 		if (this.#isBackedOff || this.isWatched) this.#task.wake();
 		else this.#wakeSoon();

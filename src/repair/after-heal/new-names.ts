@@ -7,6 +7,7 @@ import {type ControllerState} from '../../heal/controller-state.ts';
 import {isFullyConnected} from '../../heal/probe.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type ServerSet} from '../../membership/server-set.ts';
+import {expandRecord} from '../../store/journal/contents.ts';
 import {type JournalRecord} from '../../store/journal/format.ts';
 import {type Journal} from '../../store/journal/journal.ts';
 import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
@@ -31,7 +32,7 @@ export class NewNameHealer {
 	trackRecords(from: NodeUuid, records: readonly JournalRecord[]): void {
 		const {self, state, ports} = this.#node;
 		if (ports.gate.isHealed || (from !== self && state?.brick == null)) return;
-		for (const {operation, errno, path, to} of records) {
+		for (const {operation, errno, path, to} of records.flatMap(expandRecord)) {
 			const name = operation === 'symlink' ? path : to;
 			if (errno === 0 && name !== null) this.#names.add(toBytePath(name));
 			if (this.#names.size > NAMES_MAX) this.#names.delete(this.#names.values().next().value!);

@@ -1,5 +1,6 @@
 /** Orders the journal records of different nodes, as far as that is certain. No I/O. */
 import {type NodeUuid} from '../../membership/ids.ts';
+import {expandRecord} from '../../store/journal/contents.ts';
 import {type JournalRecord, type SegmentItem, SEGMENTS_MAX} from '../../store/journal/format.ts';
 import {type VersionVector} from '../../store/journal/vector.ts';
 
@@ -44,7 +45,7 @@ export class RecordPositions {
 			const medianMs = clockOffsetMs === undefined ? undefined : timeMs + clockOffsetMs;
 			const position = {node, counter, timeMs, seen, medianMs};
 			if (!this.#oldest.has(node)) this.#oldest.set(node, position);
-			yield [entry.record, position];
+			for (const record of expandRecord(entry.record)) yield [record, position];
 		}
 	}
 

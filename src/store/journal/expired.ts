@@ -31,7 +31,7 @@ const selectRetained = (records: readonly JournalRecord[]): readonly JournalReco
 		const directories = splitNames(final).slice(0, -1).slice(0, DIRECTORY_LEVELS);
 		return {
 			record,
-			bytes: RECORD_BYTES + path.length + (to?.length ?? 0),
+			bytes: RECORD_BYTES + path.length + (to?.length ?? 0) + (record.contents?.length ?? 0),
 			keys: [...directories, `/${uid} ${command}`, final],
 		};
 	});

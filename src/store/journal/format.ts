@@ -166,7 +166,7 @@ export interface TransactionNote {
 	/** `user@host`. Another node than this may have completed and recorded the transaction. */
 	readonly author: string;
 	readonly message: string;
-	/** The number of its records. */
+	/** The number of paths that it changes. */
 	readonly changes: number;
 	/** A wall time after all earlier changes to its paths and before the commit, in ms since the epoch. */
 	readonly beforeMs: number;
@@ -209,6 +209,8 @@ export interface JournalRecord {
 	readonly replaced?: string;
 	/** Requires `inodes`. */
 	readonly transaction?: TransactionNote;
+	/** Further entries that the transaction has created in a new directory; see `expandRecord`. Requires `transaction`. */
+	readonly contents?: Uint8Array;
 }
 
 /** The first frame of a segment. */
@@ -259,7 +261,7 @@ export const encodeSeen = (seen: VersionVector, clockOffsetMs?: number): Buffer 
 /** Encodes the payload of a record. */
 export const encodeRecord = (r: JournalRecord): Buffer => {
 	const {after} = r;
-	const optional = [r.validator, r.inodes, r.replaced, r.transaction, r.login];
+	const optional = [r.validator, r.inodes, r.replaced, r.transaction, r.login, r.contents];
 	return packr.pack([
 		RECORD,
 		r.counter,
@@ -340,6 +342,8 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 	if (isTransactionNote(values[INODES_INDEX + 2]))
 		Object.assign(record, {transaction: values[INODES_INDEX + 2]});
 	if (isCount(values[INODES_INDEX + 3])) Object.assign(record, {login: values[INODES_INDEX + 3]});
+	if ('transaction' in record && values[INODES_INDEX + 4] instanceof Uint8Array)
+		Object.assign(record, {contents: values[INODES_INDEX + 4]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 

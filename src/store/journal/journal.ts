@@ -7,7 +7,7 @@ import {type SegmentItem, type JournalRecord, decodeEntry, encodeRecord, RECORD_
 import {GapDetector, type SavedGaps} from './gaps.ts';
 import {type JournalCounter} from './journal-counter.ts';
 import {JournalWriter} from './writer.ts';
-import {matchesQuery, type LogLine, type LogQuery} from './log.ts';
+import {matchesQuery, toRecordLines, type LogLine, type LogQuery} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay} from './ports.ts';
 import {whenReadable} from '../availability.ts';
 import {PastRecords} from './past-records.ts';
@@ -425,7 +425,7 @@ export class Journal {
 	#apply(node: NodeUuid, records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			this.#vector.set(node, Math.max(record.counter, this.#vector.get(node) ?? 0));
-			for (const listener of this.#listeners) listener({kind: 'record', node, timeMs: record.timeMs, record});
+			for (const listener of this.#listeners) toRecordLines(node, record).forEach(line => listener(line));
 		}
 		this.#options.onRecords?.(node, records, this.#tailer.isCaughtUp);
 	}

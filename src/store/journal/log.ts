@@ -4,6 +4,7 @@ import {GRANT_UID} from '../../system/util/accounts.ts';
 import {type BytePath, isWithin, toBytePath} from '../../system/util/byte-path.ts';
 import {displayPath, escapePath} from '../../system/util/display-path.ts';
 import {type GrantLine, type MemberLine, type ReadLine} from '../audit.ts';
+import {expandRecord} from './contents.ts';
 import {type SegmentItem, type JournalRecord, type TransactionNote} from './format.ts';
 
 export interface LogQuery {
@@ -123,6 +124,10 @@ export const matchesQuery = (line: LogLine, query: LogQuery): boolean => {
 	return wanted === undefined || isAtOrBelow(path, wanted) || isAtOrBelow(to, wanted);
 };
 
+/** Returns a line for each path of a record. */
+export const toRecordLines = (node: NodeUuid, packed: JournalRecord): LogLine[] =>
+	expandRecord(packed).map(record => ({kind: 'record', node, timeMs: record.timeMs, record}));
+
 /**
  * Converts one node's journal to log lines, removing duplicate records and marking gaps.
  * @param entries The entries of all its segments, oldest first.
@@ -150,7 +155,7 @@ export const toLogLines = (
 	}
 	const lines = expired
 		.filter(({counter}) => !records.has(counter))
-		.map((record): LogLine => ({kind: 'record', node, timeMs: record.timeMs, record}));
+		.flatMap(record => toRecordLines(node, record));
 	let previous: number | undefined;
 	for (const record of [...records.values()].toSorted((a, b) => a.counter - b.counter)) {
 		const {counter, timeMs} = record;
@@ -159,7 +164,7 @@ export const toLogLines = (
 		// Counters are contiguous only within a run.
 		else if (previous !== undefined && counter > previous + 1 && runs.get(counter) === runs.get(previous))
 			lines.push({kind: 'missing', node, timeMs, from: previous + 1, to: counter - 1});
-		lines.push({kind: 'record', node, timeMs, record});
+		lines.push(...toRecordLines(node, record));
 		previous = counter;
 	}
 	return lines;

@@ -1,6 +1,7 @@
 /** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
 import {Errno} from '../../system/posix/errno.ts';
 import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {expandRecord} from './contents.ts';
 import {
 	type SegmentItem,
 	type FileState,
@@ -56,13 +57,15 @@ export class FormerNames {
 
 	/** Consumes journal entries. A journal may be passed in any number of parts. */
 	read(entries: readonly SegmentItem[]): void {
-		for (const entry of entries) {
-			if (entry.kind !== 'record' || entry.record.errno !== 0) continue;
-			const {timeMs} = entry.record;
-			this.#directories.push(...getDirectoryTargets(entry.record).map(name => ({name, timeMs})));
-			if (entry.record.after === null) continue;
-			const step = toNameChange(entry.record);
-			if (step !== undefined) this.#steps.get(entry.record.after.ino)?.push(step);
+		for (const record of entries.flatMap(entry =>
+			entry.kind === 'record' ? expandRecord(entry.record) : [],
+		)) {
+			if (record.errno !== 0) continue;
+			const {timeMs} = record;
+			this.#directories.push(...getDirectoryTargets(record).map(name => ({name, timeMs})));
+			if (record.after === null) continue;
+			const step = toNameChange(record);
+			if (step !== undefined) this.#steps.get(record.after.ino)?.push(step);
 		}
 	}
 

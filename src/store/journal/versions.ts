@@ -1,5 +1,6 @@
 /** Derives the version of a file's replica from the journal records of all nodes. No I/O. */
 import {type NodeUuid} from '../../membership/ids.ts';
+import {expandRecord} from './contents.ts';
 import {type SegmentItem, type FileState, type JournalRecord, REMOVAL_OPERATIONS} from './format.ts';
 import {joinVectors, type VersionVector} from './vector.ts';
 
@@ -46,18 +47,20 @@ export class ReplicaVersions<Key> {
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
-			if (entry.kind !== 'record') continue;
-			const {record} = entry;
-			for (const [key, {state, by}] of this.#wanted) {
-				if (!isResultOf(state, 'inode', record)) continue;
-				const found = this.#found.get(key) ?? {};
-				this.#found.set(key, found);
-				// The node had seen these changes when it made its own, so the replica includes them.
-				const version = joinVectors([this.#seen.get(node) ?? new Map(), new Map([[node, record.counter]])]);
-				for (const match of by === 'state' ? (['state', 'size', 'time'] as const) : [by])
-					if (isResultOf(state, match, record))
-						found[match] = joinVectors([found[match] ?? new Map(), version]);
-			}
+			if (entry.kind === 'record') for (const record of expandRecord(entry.record)) this.#add(node, record);
+		}
+	}
+
+	#add(node: NodeUuid, record: JournalRecord): void {
+		for (const [key, {state, by}] of this.#wanted) {
+			if (!isResultOf(state, 'inode', record)) continue;
+			const found = this.#found.get(key) ?? {};
+			this.#found.set(key, found);
+			// The node had seen these changes when it made its own, so the replica includes them.
+			const version = joinVectors([this.#seen.get(node) ?? new Map(), new Map([[node, record.counter]])]);
+			for (const match of by === 'state' ? (['state', 'size', 'time'] as const) : [by])
+				if (isResultOf(state, match, record))
+					found[match] = joinVectors([found[match] ?? new Map(), version]);
 		}
 	}
 

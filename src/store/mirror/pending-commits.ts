@@ -9,6 +9,7 @@ import {decodeStatx} from '../../system/posix/statx.ts';
 import {listAncestors, toBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {replaceFileAsync} from '../../system/util/replace-file.ts';
 import {type Task, type TaskRunner} from '../../system/util/tasks.ts';
+import {expandRecord} from '../journal/contents.ts';
 import {REMOVAL_OPERATIONS, type JournalRecord, type FileState} from '../journal/format.ts';
 
 /** How often the list is compared with the mirror, unless it is empty. */
@@ -75,7 +76,7 @@ export class PendingCommits {
 	/** Adds the paths of a transaction's records, which must already be queued for the updater. */
 	add(records: readonly JournalRecord[]): void {
 		if (records.length === 0) return;
-		for (const {operation, path, to, after} of records)
+		for (const {operation, path, to, after} of records.flatMap(expandRecord))
 			this.#states.set(
 				toBytePath(to ?? path!),
 				REMOVAL_OPERATIONS.has(operation) ? '' : describeEntryState(after),

@@ -9,15 +9,29 @@ import {
 	assumeBytePath,
 } from '../../system/util/byte-path.ts';
 import {ROOT_INODE, EMPTY_CONTENT, type InodeChange, type HistoryChange} from '../history/events.ts';
-import {type JournalRecord, type FileState} from '../journal/format.ts';
+import {type CreatedEntry, getCreation, measurePacked, packContents} from '../journal/contents.ts';
+import {FRAME_MAX_BYTES, type JournalRecord, type FileState} from '../journal/format.ts';
 import {isAdjustment, type TransactionManifest, isDirectoryState, type CommitEntry} from './manifest.ts';
 
-/** The journal shows a replacement as a rename from this name, which is the event that inotify watchers expect. */
+/** The journal shows a replacement or a new directory as a rename from this name. inotify watchers expect that event. */
 const TEMPORARY_NAME = assumeBytePath('.hekafs-commit');
 /** A scan records the contents beyond this size later. */
 export const CONTENTS_MAX_BYTES = 64 << 20;
+/** For the contents and the patterns of a record together. The rest of its frame is for the paths and the note. */
+const PACKED_MAX_BYTES = FRAME_MAX_BYTES / 2;
 
-type EntryRecord = Pick<JournalRecord, 'operation' | 'path' | 'to' | 'after' | 'inodes' | 'replaced'>;
+type EntryRecord = Pick<
+	JournalRecord,
+	'operation' | 'path' | 'to' | 'after' | 'inodes' | 'replaced' | 'contents'
+>;
+
+const describeRename = ({path, parent, after}: CommitEntry): EntryRecord => ({
+	operation: 'rename',
+	path: pathToBytes(joinPath(getParentPath(path), TEMPORARY_NAME)),
+	to: pathToBytes(path),
+	after,
+	inodes: [null, parent, parent],
+});
 
 const describeEntry = (entry: CommitEntry): EntryRecord => {
 	const {parent, before, after} = entry;
@@ -29,29 +43,49 @@ const describeEntry = (entry: CommitEntry): EntryRecord => {
 	} as const;
 	if (isAdjustment(entry)) return {...record, operation: 'chmod', inodes: [after!.ino, null, null]};
 	if (after === null) return {...record, operation: isDirectoryState(before) ? 'rmdir' : 'unlink'};
-	if (before === null)
-		return {
-			...record,
-			operation: isDirectoryState(after) ? 'mkdir' : after.target === undefined ? 'create' : 'symlink',
-		};
-	const path = pathToBytes(joinPath(getParentPath(entry.path), TEMPORARY_NAME));
-	return {
-		operation: 'rename',
-		path,
-		to: record.path,
-		after,
-		inodes: [null, parent, parent],
-		replaced: before.ino,
-	};
+	if (before === null) return {...record, operation: getCreation(after)};
+	return {...describeRename(entry), replaced: before.ino};
 };
 
-/** Returns one record per entry, without its counter. The contents of a directory are removed before it. */
-export const toJournalRecords = ({
-	entries,
-	note: {exclude, ...note},
-	pid,
-	login,
-}: TransactionManifest): ReadonlyArray<Omit<JournalRecord, 'counter'>> => {
+/**
+ * Gives each outermost new directory one record with its contents. Contents that exceed a frame follow after all other
+ * records, each part in the record of its first entry.
+ * @param entries Each directory precedes its contents.
+ * @param reservedBytes The size of the patterns, which the record of a directory may carry.
+ */
+const describePacked = (entries: readonly CommitEntry[], reservedBytes: number): readonly EntryRecord[] => {
+	/** By path of a new directory: the contents of the outermost new directory that it is in. */
+	const contents = new Map<BytePath, Array<CommitEntry & CreatedEntry>>();
+	const outermost = entries.filter(entry => {
+		const {path, after} = entry;
+		const enclosing = contents.get(getParentPath(path));
+		if (isDirectoryState(after) && !isAdjustment(entry)) contents.set(path, enclosing ?? []);
+		enclosing?.push({...entry, after: after!});
+		return enclosing === undefined;
+	});
+	const rest: EntryRecord[] = [];
+	const records = outermost.map(entry => {
+		let bytes = reservedBytes;
+		const findPart = (each: CreatedEntry): number =>
+			Math.floor((bytes += measurePacked(each)) / PACKED_MAX_BYTES);
+		const parts = Map.groupBy(contents.get(entry.path) ?? [], findPart);
+		if (parts.size === 0) return describeEntry(entry);
+		for (const [part, [first, ...others]] of parts)
+			if (part > 0) rest.push({...describeEntry(first!), contents: packContents(others)});
+		const rename = entry.before === null ? describeRename(entry) : describeEntry(entry);
+		return {...rename, contents: packContents(parts.get(0) ?? [])};
+	});
+	return [...records, ...rest];
+};
+
+/**
+ * Returns the records without their counters. The contents of a directory are removed before it.
+ * @param isPacked Whether the record of a new directory includes its contents. Otherwise each entry has a record.
+ */
+export const toJournalRecords = (
+	{entries, note: {exclude, ...note}, pid, login}: TransactionManifest,
+	isPacked: boolean,
+): ReadonlyArray<Omit<JournalRecord, 'counter'>> => {
 	const common = {
 		timeMs: Date.now(),
 		uid: 0,
@@ -62,12 +96,18 @@ export const toJournalRecords = ({
 		writes: 0,
 		bytes: 0,
 	};
+	const present = entries.filter(({after}) => after !== null);
 	return [
-		...entries.filter(({after}) => after === null).reverse(),
-		...entries.filter(({after}) => after !== null),
-	].map((entry, i) => ({
+		...entries
+			.filter(({after}) => after === null)
+			.reverse()
+			.map(describeEntry),
+		...(isPacked
+			? describePacked(present, Buffer.byteLength(JSON.stringify(exclude ?? [])))
+			: present.map(describeEntry)),
+	].map((record, i) => ({
 		...common,
-		...describeEntry(entry),
+		...record,
 		transaction: i === 0 && exclude ? {...note, exclude} : note,
 	}));
 };

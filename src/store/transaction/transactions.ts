@@ -9,7 +9,7 @@ import {getErrorCode, HekafsError} from '../../system/errors.ts';
 import {procFdPath} from '../../system/posix/blocking.ts';
 import * as pooled from '../../system/posix/pooled.ts';
 import {decodeStatx} from '../../system/posix/statx.ts';
-import {isWithin, getParentPath, type BytePath} from '../../system/util/byte-path.ts';
+import {isWithin, getParentPath, toBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {type PausePoint} from '../../system/util/pause-point.ts';
 import {type Task} from '../../system/util/tasks.ts';
 import {type Clock, withTimeout, pollUntil} from '../../system/util/wait.ts';
@@ -82,6 +82,8 @@ export interface TransactionsOptions extends BarriersOptions {
 	readonly requireLocks: (pid: number) => Promise<void>;
 	/** Lists the other nodes that may be up. */
 	readonly listPeers: () => readonly string[];
+	/** Whether all members are known to read `JournalRecord.contents`. */
+	readonly mayPackRecords: () => boolean;
 }
 
 export interface TransactionOutcome {
@@ -385,10 +387,11 @@ export class Transactions {
 		needsScan: boolean,
 	): Promise<void> {
 		const {node, history, journal, overlay, leases} = this.#options;
-		const [ring, {dropped}, records] = [overlay().records, journal.figures, toJournalRecords(manifest)];
+		const [ring, {dropped}] = [overlay().records, journal.figures];
+		const records = toJournalRecords(manifest, this.#options.mayPackRecords());
 		let lastInRoot =
 			onlyAddsTopDirectories(manifest) && !needsScan
-				? manifest.entries.findLastIndex(({path}) => getParentPath(path) === '')
+				? records.findLastIndex(({path}) => getParentPath(toBytePath(path!)) === '')
 				: Infinity;
 		let [counter, unflushedBytes] = [0, 0];
 		const flushJournal = async (): Promise<boolean> =>

@@ -2,11 +2,19 @@
 import test from 'ava';
 import {type ControllerState} from '../../../../src/heal/controller-state.ts';
 import {NewNameHealer} from '../../../../src/repair/after-heal/new-names.ts';
+import {packContents} from '../../../../src/store/journal/contents.ts';
 import {type JournalRecord} from '../../../../src/store/journal/format.ts';
 import {type Journal} from '../../../../src/store/journal/journal.ts';
+import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
 import {setOf, uuidOf, uuids} from '../../../support/sets.ts';
 
 const SET = setOf(1, [1, 2, 3]);
+const NOTE = {id: '', verb: '', top: '', author: '', message: '', changes: 2, beforeMs: 0};
+const PACKED_LINK = {
+	path: assumeBytePath('new/link'),
+	parent: '',
+	after: {ino: '', size: 1, mtimeSec: 0, mtimeNsec: 0, mode: 0o120777, uid: 0, gid: 0},
+};
 
 const recordOf = (operation: string, path: string, to?: string): JournalRecord =>
 	({
@@ -35,10 +43,11 @@ test("looks up a client's own new names once, after its mount has reconnected to
 		recordOf('rename', 'a', 'renamed'),
 		recordOf('link', 'a', 'linked'),
 		recordOf('symlink', 'symlink'),
+		{...recordOf('create', 'new/file'), transaction: NOTE, contents: packContents([PACKED_LINK])},
 	]);
 	await healer.heal(SET);
 	t.deepEqual(lookedUp, []);
 	view.up = uuids(1, 2, 3);
 	for (let i = 0; i < 2; i++) await healer.heal(SET);
-	t.deepEqual(lookedUp, ['renamed', 'linked', 'symlink']);
+	t.deepEqual(lookedUp, ['renamed', 'linked', 'symlink', 'new/link']);
 });
