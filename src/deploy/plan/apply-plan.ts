@@ -1,10 +1,16 @@
 /** Compares a local directory with a path in the filesystem, for `hfs_config apply`, `edit` and `init`. */
-import {mkdirSync} from 'node:fs';
+import {mkdirSync, writeFileSync} from 'node:fs';
 import {type QuotaUsage, requireQuota} from '../../membership/space.ts';
-import {copyEntry, readXattrsOf} from '../../store/backup/copy-entry.ts';
+import {copyEntry, readXattrsOf, setAccess} from '../../store/backup/copy-entry.ts';
 import {planRestore, type DigestedTree} from '../../store/backup/restore-plan.ts';
 import {addDigests, mayBeSame} from '../../store/backup/restore.ts';
-import {fullPath, type ReadableTree, type TreeScan} from '../../store/tree/scan.ts';
+import {
+	fullPath,
+	pollSignal,
+	type ReadableTree,
+	type TreeScan,
+	unreadableError,
+} from '../../store/tree/scan.ts';
 import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {NOTHING_EXCLUDED} from '../../store/transaction/exclusions.ts';
@@ -59,6 +65,9 @@ export interface ApplyTarget {
 }
 
 const NO_TIME = {sec: 0n, nsec: 0};
+/** How much of the source stays in memory between the search for secrets and the copy. */
+const CONTENTS_MAX_BYTES = 64 << 20;
+const FILES_PER_TURN = 100;
 
 /** Times and hard links are no differences. */
 const withoutIdentity = (tree: DigestedTree): DigestedTree =>
@@ -125,7 +134,9 @@ const proposeEntries = async (
 ) => {
 	const {directory, top, entries, listed, exclusions, hasSingleFiles = false} = source;
 	const {root, current, tree = root, chooseOwner} = target;
-	const own = await addDigests(directory, entries, () => true, signal, false);
+	// A new entry is compared with nothing, but the top also stands for its ancestors.
+	const isCompared = (path: BytePath): boolean => path === '' || current.has(joinPath(top, path));
+	const own = await addDigests(directory, entries, isCompared, signal, false);
 	const deployed = new Map([
 		...listParents(top).map(path => [path, own.get('')!] as const),
 		...[...own].map(([path, entry]) => [path === '' ? top : joinPath(top, path), entry] as const),
@@ -149,8 +160,21 @@ const proposeEntries = async (
 		(deployed.get(top)!.mode & 0o001) === 0 &&
 		flags.perms === true &&
 		![...current.keys()].some(path => path !== top && isWithin(path, top));
-	const readProposed = (path: BytePath): Buffer =>
-		readEntryContent(directory, toRelativePath(top, path), deployed.get(path));
+	const contents = new Map<BytePath, Buffer>();
+	let bytes = 0;
+	const readProposed = (path: BytePath): Buffer => {
+		if (contents.has(path)) return contents.get(path)!;
+		const entry = deployed.get(path)!;
+		try {
+			const content = readEntryContent(directory, toRelativePath(top, path), entry);
+			// A file that has changed since the scan is left to `copyEntry`, which checks it.
+			if (content.length === entry.size && (bytes += content.length) <= CONTENTS_MAX_BYTES)
+				contents.set(path, content);
+			return content;
+		} catch (error) {
+			throw unreadableError(toRelativePath(top, path), error);
+		}
+	};
 	const access = await assignAccess(deployed, flags, {
 		current,
 		rules,
@@ -175,6 +199,7 @@ const proposeEntries = async (
 	return {
 		proposed: withoutIdentity(access.assigned),
 		digested: withoutIdentity(digested),
+		contents,
 		widened: access.widened,
 		// A directory above the mount point protects the copies too.
 		guards: [...ownTop, ...(source.guards ?? []).filter(({name}) => !root.startsWith(`${name}/`))],
@@ -209,7 +234,7 @@ export const planApply = async (
 	);
 	requireQuota(quota, measureGrowth(targets, current, flags.delete === true));
 	const isExcluded = exclusions?.matches ?? NOTHING_EXCLUDED;
-	const {proposed, digested, guards, accounts, ...access} = await proposeEntries(
+	const {proposed, digested, contents, guards, accounts, ...access} = await proposeEntries(
 		source,
 		target,
 		flags,
@@ -258,22 +283,23 @@ export const planApply = async (
 			`--delete would remove ${formatCount(removed.length, 'entry', 'entries')}, but --max-delete is ${flags.maxDelete!}:${formatList(removed.sort())}`,
 			{remedy: 'Nothing was changed. Check SOURCE and PATH, or raise the limit.'},
 		);
-	for (const {what, kind, path} of changes)
+	const parents = new Set<BytePath>();
+	for (const [i, {what, kind, path}] of changes.entries())
 		try {
+			if (i % FILES_PER_TURN === 0) await pollSignal(signal);
 			if (what === 'remove') continue;
 			using existing =
 				kind !== 'symlink' && current.get(path)?.kind === kind
 					? new ResolvedPath(root, pathToBytes(path))
 					: undefined;
-			mkdirSync(fullPath(into.tree, getParentPath(path)), {recursive: true});
-			await copyEntry(
-				directory,
-				toRelativePath(top, path),
-				fullPath(into.tree, path),
-				proposed.get(path)!,
-				existing && readXattrsOf(existing.full),
-				signal,
-			);
+			if (parents.size < parents.add(getParentPath(path)).size)
+				mkdirSync(fullPath(into.tree, getParentPath(path)), {recursive: true});
+			const [copy, entry] = [fullPath(into.tree, path), proposed.get(path)!];
+			const xattrs = existing && readXattrsOf(existing.full);
+			if (contents.has(path)) {
+				writeFileSync(copy, contents.get(path)!, {flag: 'wx'});
+				setAccess(copy, entry, xattrs);
+			} else await copyEntry(directory, toRelativePath(top, path), copy, entry, xattrs, signal);
 		} catch (cause) {
 			signal.throwIfAborted();
 			throw new HekafsError('HEKAFS_REFUSED', `cannot copy ${displayPath(path)} to a temporary directory`, {
@@ -287,6 +313,7 @@ export const planApply = async (
 		changes,
 		source: into.tree,
 		proposed,
+		contents,
 		current,
 		times: 'none',
 		conflicts: 'tree',

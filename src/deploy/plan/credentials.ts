@@ -18,8 +18,8 @@ const EXAMPLE_NAME = /(^|\.)(example|sample|template|dist)(\.[^.]+)?$/;
 
 const TEXT_FORMATS = {
 	'a WireGuard key': /^[ \t]*(Private|Preshared)Key[ \t]*=[ \t]*[\w+/]{43}=/im,
-	// As in htpasswd(1) and crypt(5).
-	'a password hash': /^[^\s:]+:(\$(apr1|2[aby]|[156y])\$|\{SHA\})/m,
+	// As in htpasswd(1) and crypt(5). The user's name is matched last, since every line begins like one.
+	'a password hash': /:(?=\$(apr1|2[aby]|[156y])\$|\{SHA\})(?<=^[^\s:]+:)/m,
 };
 
 /** The value is one word of ASCII. */

@@ -137,7 +137,7 @@ const formatAddition = (label: string, content: Buffer): Buffer =>
 
 /** Returns the two contents of a written entry, or the note that replaces them. Throws the system error. */
 const readContents = (
-	{current, proposed, source, privateVersions}: Proposal,
+	{current, proposed, source, contents, privateVersions}: Proposal,
 	root: string,
 	file: BytePath,
 ):
@@ -146,7 +146,7 @@ const readContents = (
 	| `${RecognizedSecret['kind']} that every user can read` => {
 	const [before, after] = [current.get(file), proposed.get(file)];
 	if (!isPublicIn([proposed, current], file)) return 'private content';
-	const to = readEntryContent(source, file, after);
+	const to = contents?.get(file) ?? readEntryContent(source, file, after);
 	const secret = after!.kind === 'file' ? recognizeSecret(file, to) : undefined;
 	if (secret !== undefined) return `${secret.kind} that every user can read`;
 	if (privateVersions?.has(file) === true || (before !== undefined && !isPublicIn([current], file)))

@@ -17,6 +17,8 @@ export interface Proposal extends Pick<TransactionRequest, 'source' | 'times' | 
 	readonly changes: readonly RestoreAction[];
 	/** The entries in `source`, at least those that change. */
 	readonly proposed: TreeScan;
+	/** Some of the files in `source`, which therefore need not be read again. */
+	readonly contents?: ReadonlyMap<BytePath, Buffer>;
 	/** The state on which the changes are based. */
 	readonly current: TreeScan;
 	/** Of a reversal: the paths that it omits, because they conflict with later changes. */

@@ -101,8 +101,9 @@ const receiveInto = async (root: string, next: ReadReply, limits: SourceLimits):
 			throw invalidSourceError();
 		if (path !== '') meter.add(path, kind === 'file' ? size : 0);
 		if (kind === 'file') {
-			fs.writeFileSync(full, '', {flag: 'wx'});
-			await receiveContent(next, size, piece => fs.appendFileSync(full, piece));
+			using cleanup = new DisposableStack();
+			const fd = cleanup.adopt(fs.openSync(full, 'wx'), fs.closeSync);
+			await receiveContent(next, size, piece => fs.writeFileSync(fd, piece));
 		} else if (kind === 'symlink') await receiveContent(next, size, target => fs.symlinkSync(target, full));
 		else if (path !== '') fs.mkdirSync(full);
 		fs.lchownSync(full, entry.uid, entry.gid);

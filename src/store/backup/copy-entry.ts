@@ -5,10 +5,19 @@ import {futimens} from '../../system/posix/attributes.ts';
 import {systemError} from '../../system/posix/errno.ts';
 import {O} from '../../system/posix/files.ts';
 import {cstring} from '../../system/posix/libc.ts';
-import {fremovexattr, fsetxattr, lsetxattr, readUserXattrs, type Xattr} from '../../system/posix/xattr.ts';
+import {
+	fremovexattr,
+	fsetxattr,
+	llistxattr,
+	lsetxattr,
+	readUserXattrs,
+	type Xattr,
+} from '../../system/posix/xattr.ts';
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {collectContent} from '../tree/reader.ts';
 import {pollSignal, type ReadableTree, type ScannedFile, toReader, toScannedFile} from '../tree/scan.ts';
+
+const NO_BYTES = Buffer.alloc(0);
 
 /**
  * Checks that a descriptor refers to the expected inode.
@@ -25,6 +34,8 @@ export const readInodeNumber = (full: Buffer): bigint =>
 
 /** Reads the extended attributes of a file or directory. Throws the system error. */
 export const readXattrsOf = (file: Buffer): readonly Xattr[] => {
+	// Most files have none, which one call shows.
+	if (llistxattr(cstring(file), NO_BYTES) === 0) return [];
 	const fd = fs.openSync(file, O.RDONLY | O.NOFOLLOW | O.NONBLOCK);
 	try {
 		return readUserXattrs(fd);
@@ -42,6 +53,18 @@ const replaceXattrs = (fd: number, wanted: readonly Xattr[]): void => {
 	for (const {name, value} of wanted) orThrow(fsetxattr(fd, cstring(name), value), 'setxattr');
 };
 
+/** Sets the owner, the mode and further extended attributes of an entry in a private place. Throws the system error. */
+export const setAccess = (
+	target: Buffer,
+	{kind, uid, gid, mode}: ScannedFile,
+	xattrs: readonly Xattr[] = [],
+): void => {
+	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
+	fs.lchownSync(target, uid, gid);
+	for (const {name, value} of xattrs) orThrow(lsetxattr(cstring(target), cstring(name), value), 'setxattr');
+	if (kind !== 'symlink') fs.chmodSync(target, mode);
+};
+
 /**
  * Copies an entry to a private place, with the given owner and mode. A directory is created empty, or updated.
  * @throws The system error; ESTALE if the entry has vanished, shrunk or changed its type; the signal's reason.
@@ -50,10 +73,11 @@ export const copyEntry = async (
 	tree: ReadableTree,
 	path: BytePath,
 	target: Buffer,
-	{kind, uid, gid, mode}: ScannedFile,
-	xattrs: readonly Xattr[] = [],
+	wanted: ScannedFile,
+	xattrs?: readonly Xattr[],
 	signal?: AbortSignal,
 ): Promise<void> => {
+	const {kind} = wanted;
 	if (kind === 'directory') fs.mkdirSync(target, {recursive: true});
 	else {
 		const entry = await toReader(tree).read(path);
@@ -70,10 +94,7 @@ export const copyEntry = async (
 				throw systemError('ESTALE', 'the file was changed concurrently');
 		}
 	}
-	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
-	fs.lchownSync(target, uid, gid);
-	for (const {name, value} of xattrs) orThrow(lsetxattr(cstring(target), cstring(name), value), 'setxattr');
-	if (kind !== 'symlink') fs.chmodSync(target, mode);
+	setAccess(target, wanted, xattrs);
 };
 
 /**

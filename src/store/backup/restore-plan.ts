@@ -98,7 +98,9 @@ export const planRestore = (archive: DigestedTree, tree: DigestedTree, remove: b
 	// Deepest first.
 	const removals = (paths: readonly BytePath[]): RestoreAction[] =>
 		[...paths].reverse().map(path => change('remove', path, tree.get(path)!.kind));
-	const blocked = missing.filter(path => listAncestors(path).some(parent => inTheWay.includes(parent)));
+	const blocked = new Set(
+		missing.filter(path => listAncestors(path).some(parent => inTheWay.includes(parent))),
+	);
 	const directories = [...archive].filter(([, entry]) => entry.kind === 'directory');
 	const created = directories.flatMap(([path]) => {
 		const current = tree.get(path);
@@ -117,7 +119,7 @@ export const planRestore = (archive: DigestedTree, tree: DigestedTree, remove: b
 			...(remove ? removals([...inTheWay, ...blocked].sort()) : []),
 			...created,
 			...files.changes,
-			...(remove ? removals(missing.filter(path => !blocked.includes(path))) : []),
+			...(remove ? removals(missing.filter(path => !blocked.has(path))) : []),
 			...adjusted,
 		],
 		same: files.same + directories.length - created.length - adjusted.length,

@@ -24,6 +24,9 @@ const sysLSet = bind<(path: CString, name: CString, value: Buffer, size: number,
 const sysLGet = bind<(path: CString, name: CString, into: Buffer, size: number) => Int64>(
 	'int64_t lgetxattr(const void *path, const void *name, void *into, size_t size)',
 );
+const sysLList = bind<(path: CString, into: Buffer, size: number) => Int64>(
+	'int64_t llistxattr(const void *path, void *into, size_t size)',
+);
 const sysFSet = bind<(fd: number, name: CString, value: Buffer, size: number, flags: number) => number>(
 	'int fsetxattr(int fd, const void *name, const void *value, size_t size, int flags)',
 );
@@ -56,6 +59,8 @@ export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0
 /** Like `getxattr`, on a symbolic link itself. */
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
+/** Like `listxattr`, on a symbolic link itself. */
+export const llistxattr = (path: CString, into: Buffer): number => checked(sysLList(path, into, into.length));
 
 // By descriptor. O.PATH descriptors fail with EBADF.
 

@@ -44,8 +44,12 @@ export const getBaseName = (path: BytePath): BytePath =>
 	assumeBytePath(path.slice(path.lastIndexOf('/') + 1));
 
 /** Returns the ancestors of a relative path, outermost first, without the root. */
-export const listAncestors = (path: BytePath): BytePath[] =>
-	[...path.matchAll(/\//g)].map(({index}) => assumeBytePath(path.slice(0, index)));
+export const listAncestors = (path: BytePath): BytePath[] => {
+	const ancestors: BytePath[] = [];
+	for (let at = path.indexOf('/'); at >= 0; at = path.indexOf('/', at + 1))
+		ancestors.push(assumeBytePath(path.slice(0, at)));
+	return ancestors;
+};
 
 /** Whether a path is `top` or below it. */
 export const isWithin = (path: BytePath, top: BytePath): boolean =>

@@ -5,7 +5,9 @@ import {join} from 'node:path';
 import test from 'ava';
 import {extractSource} from '../../../../src/cli/files/apply-source.ts';
 import {applyAccessRules} from '../../../../src/deploy/plan/access-rules.ts';
-import {requireNoAcls, scanSource} from '../../../../src/deploy/plan/apply-scan.ts';
+import {planApply} from '../../../../src/deploy/plan/apply-plan.ts';
+import {requireNoAcls, scanSource, scanTarget} from '../../../../src/deploy/plan/apply-scan.ts';
+import {UnpackDirectory} from '../../../../src/store/backup/unpack-directory.ts';
 import {cstring} from '../../../../src/system/posix/libc.ts';
 import {lsetxattr} from '../../../../src/system/posix/xattr.ts';
 import {assumeBytePath} from '../../../../src/system/util/byte-path.ts';
@@ -13,6 +15,20 @@ import {directory, plan, prepare, WHOLE} from '../../../support/apply-plans.ts';
 import {testWithProgram} from '../../../support/with-program.ts';
 
 const {signal} = new AbortController();
+
+test('a new file is copied with the content that was searched for secrets', async t => {
+	const cwd = prepare(t, 'echo public >src/f');
+	const [root, top] = [join(cwd, 'root'), assumeBytePath('p')];
+	const source = await scanSource(join(cwd, 'src'), {root, top}, signal);
+	const current = await scanTarget(root, top, signal);
+	const scanVisible = async () => {
+		writeFileSync(join(cwd, 'src/f'), '{"password": "s3cr3t!"}');
+		return Promise.resolve(current);
+	};
+	using copies = new UnpackDirectory(cwd);
+	await planApply(source, {root, current, scanVisible}, {}, copies, signal);
+	t.is(readFileSync(join(copies.tree, 'p/f'), 'utf8'), 'public\n');
+});
 
 test('rejects a special file and a missing directory', async t => {
 	const source = directory(t);
