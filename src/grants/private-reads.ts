@@ -22,6 +22,8 @@ const DIRECTORY = '.hekafs/reads';
 const FILE_BYTES = 4 << 20;
 /** The paths of one entry together. */
 const PATHS_BYTES = 8192;
+/** The entries of one append, which so stay well below FILE_BYTES. */
+const APPEND_MAX = 100;
 const DAY_MS = 86_400_000;
 /** A holder chooses the names of its machines, so only this many of each grant get an entry in a day. */
 export const MACHINES_PER_DAY = 20;
@@ -38,6 +40,9 @@ const entrySchema = z.object({
 type StoredRead = z.output<typeof entrySchema>;
 
 type FollowerRead = Pick<FollowerContext, 'grant' | 'machine'> & {readonly timeMs: number};
+
+/** By grant ID and author: the time of the entry of each follower. */
+type RecordedFollowers = Map<string, Map<string, number>>;
 
 /** The line break comes first, so that an append that was cut short damages no other entry. */
 const encodeEntry = (entry: StoredRead): string => `\n${JSON.stringify(entry)}`;
@@ -75,6 +80,24 @@ const selectRetained = (entries: readonly StoredRead[], limitBytes: number): rea
 	return entries.filter(entry => retained.has(entry));
 };
 
+/** Adds an entry if it is a follower's, and returns `recorded`. */
+const remember = (recorded: RecordedFollowers, {grant, author, timeMs}: StoredRead): RecordedFollowers => {
+	if (grant !== undefined) recorded.getOrInsertComputed(grant, () => new Map()).set(author, timeMs);
+	return recorded;
+};
+
+/** Returns undefined if the follower needs no entry. */
+const chooseAuthor = (
+	recorded: RecordedFollowers | undefined,
+	{grant, machine, timeMs}: FollowerRead,
+): string | undefined => {
+	const recent = recorded?.get(grant.id) ?? new Map<string, number>();
+	for (const [author, atMs] of recent) if (Math.abs(timeMs - atMs) >= DAY_MS) recent.delete(author);
+	const [own, shared] = [machine, 'further machines'].map(name => `${GRANT_PREFIX}${grant.name} (${name})`);
+	const author = recent.has(own!) || recent.size < MACHINES_PER_DAY ? own! : shared!;
+	return recent.has(author) ? undefined : author;
+};
+
 export interface PrivateReadsOptions {
 	readonly self: NodeUuid;
 	readonly tasks: TaskRunner;
@@ -89,8 +112,8 @@ export class PrivateReads implements ReadLog {
 	readonly #options: PrivateReadsOptions;
 	readonly #lock = pLimit(1);
 	readonly #task: Task;
-	/** By grant ID: the time of the entry of each follower. Read from the file at first, so that a restart adds none. */
-	#recorded: Map<string, Map<string, number>> | undefined;
+	/** Read from the file at first, so that a restart adds no entry. */
+	#recorded: RecordedFollowers | undefined;
 	/** The followers that are waiting for their entry, by the grant's ID and the machine. */
 	readonly #pending = new Map<string, Map<string, FollowerRead>>();
 
@@ -104,7 +127,7 @@ export class PrivateReads implements ReadLog {
 	/** Stores the entry of a command. @throws As `GrantRegistry.add`. */
 	async addCommand({paths, ...read}: Omit<StoredRead, 'timeMs' | 'grant'>): Promise<void> {
 		const entry = {timeMs: Date.now(), ...read, paths: shortenPaths(paths)};
-		await this.#append(await this.#options.openForWriting(), entry);
+		await this.#append(await this.#options.openForWriting(), [entry]);
 	}
 
 	/**
@@ -113,7 +136,7 @@ export class PrivateReads implements ReadLog {
 	 */
 	async addFollower({grant, machine}: Pick<FollowerContext, 'grant' | 'machine'>): Promise<void> {
 		const read = {grant, machine, timeMs: Date.now()};
-		if (this.#chooseAuthor(read) === undefined) return;
+		if (chooseAuthor(this.#recorded, read) === undefined) return;
 		const waiting = this.#pending.getOrInsertComputed(grant.id, () => new Map());
 		if (waiting.size <= MACHINES_PER_DAY) waiting.getOrInsert(machine, read);
 		await this.#task.runNow();
@@ -141,40 +164,35 @@ export class PrivateReads implements ReadLog {
 		return async () => whenReadable(getFiles, readNew, tasks.clock.now() + times.stuckMs, tasks.clock);
 	}
 
-	/** Returns undefined if the follower needs no entry. */
-	#chooseAuthor({grant, machine, timeMs}: FollowerRead): string | undefined {
-		const recent = this.#recorded?.get(grant.id) ?? new Map<string, number>();
-		for (const [author, atMs] of recent) if (Math.abs(timeMs - atMs) >= DAY_MS) recent.delete(author);
-		const [own, shared] = [machine, 'further machines'].map(name => `${GRANT_PREFIX}${grant.name} (${name})`);
-		const author = recent.has(own!) || recent.size < MACHINES_PER_DAY ? own! : shared!;
-		return recent.has(author) ? undefined : author;
-	}
-
+	/** Followers that connect at once share an append, which costs about 30 requests. */
 	async #writePending(): Promise<void> {
-		if (this.#pending.size === 0) return;
-		const files = await this.#options.openForWriting();
-		const recorded = this.#recorded ?? new Map<string, Map<string, number>>();
-		const remember = ({grant, author, timeMs}: StoredRead): void => {
-			if (grant !== undefined) recorded.getOrInsertComputed(grant, () => new Map()).set(author, timeMs);
-		};
-		if (this.#recorded === undefined)
-			decodeEntries(await readLines(files, this.#options.self)).forEach(remember);
-		this.#recorded = recorded;
-		for (const [id, waiting] of this.#pending) {
-			for (const read of waiting.values()) {
-				const [{grant, timeMs}, author] = [read, this.#chooseAuthor(read)];
-				if (author !== undefined) {
-					const entry = {timeMs, author, verb: 'follow', paths: shortenPaths(grant.read), grant: id};
-					await this.#append(files, entry);
-					remember(entry);
-				}
-				waiting.delete(read.machine);
+		while (this.#pending.size > 0) {
+			const files = await this.#options.openForWriting();
+			this.#recorded ??= decodeEntries(await readLines(files, this.#options.self)).reduce(
+				remember,
+				new Map(),
+			);
+			const reads = [...this.#pending.values()].flatMap(each => [...each.values()]).slice(0, APPEND_MAX);
+			// A follower must wait for an entry that is not stored yet.
+			const recorded = structuredClone(this.#recorded);
+			const entries = reads.flatMap(read => {
+				const [{grant, timeMs}, author] = [read, chooseAuthor(recorded, read)];
+				if (author === undefined) return [];
+				const entry = {timeMs, author, verb: 'follow', paths: shortenPaths(grant.read), grant: grant.id};
+				remember(recorded, entry);
+				return [entry];
+			});
+			if (entries.length > 0) await this.#append(files, entries);
+			this.#recorded = recorded;
+			for (const {grant, machine} of reads) {
+				const waiting = this.#pending.get(grant.id)!;
+				waiting.delete(machine);
+				if (waiting.size === 0) this.#pending.delete(grant.id);
 			}
-			this.#pending.delete(id);
 		}
 	}
 
-	async #append(files: BackingCalls, entry: StoredRead): Promise<void> {
+	async #append(files: BackingCalls, entries: readonly StoredRead[]): Promise<void> {
 		const {self, fileBytes = FILE_BYTES} = this.#options;
 		const file = `${DIRECTORY}/${self}`;
 		await this.#lock(async () => {
@@ -184,7 +202,7 @@ export class PrivateReads implements ReadLog {
 				const retained = selectRetained(decodeEntries(await readLines(files, self)), fileBytes / 2);
 				await files.writeAtomic(file, retained.map(encodeEntry).join(''), 0o600);
 			}
-			await files.append(file, Buffer.from(encodeEntry(entry)), 0o600);
+			await files.append(file, Buffer.from(entries.map(encodeEntry).join('')), 0o600);
 			await files.closeAppended();
 		});
 	}

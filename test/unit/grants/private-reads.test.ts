@@ -142,6 +142,16 @@ test.serial(
 	},
 );
 
+test('the followers of many grants share the appends of their entries', async t => {
+	const member = await startGateway(t);
+	await member.createToken({read: ['web']});
+	const writes = mock.method(member.registry, 'openForWriting');
+	const grants = Array.from({length: 200}, (_, i) => ({...WEB, id: String(i), name: `g${i}`}));
+	await Promise.all(grants.map(async grant => member.reads.addFollower({grant, machine: 'm'})));
+	t.is((await log(member)).length, grants.length);
+	t.is(writes.mock.callCount(), 2);
+});
+
 test('the entry of a follower is stored once the member can write again', async t => {
 	const member = await startGateway(t);
 	await member.createToken({read: ['web']});
