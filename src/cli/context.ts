@@ -27,7 +27,7 @@ export interface Holder extends CommandSetup {
 	/** See `confineRequest`. */
 	readonly confineRequest: <P extends OperationPath>(path: P, body: ControlBody<P>) => ControlBody<P>;
 	/** See `confineLine`. */
-	readonly confineLine: (path: OperationPath, line: string) => string;
+	readonly confineLine: (context: CommandContext, path: OperationPath, line: string) => Promise<string>;
 }
 
 export interface CommandContext {
@@ -100,12 +100,23 @@ export const runOperation = async <P extends OperationPath>(
 ): Promise<ControlResult> => {
 	const [{holder}, progress] = [context, createProgressDisplay(context.terminal)];
 	const request = holder?.confineRequest(path, body) ?? body;
+	const failure = new AbortController();
+	let delivered = Promise.resolve();
+	// Confining a line can take a request of its own, and the lines stay in order.
+	const deliverConfined = (line: string): void => {
+		delivered = delivered
+			.then(async () =>
+				failure.signal.aborted ? undefined : onLine!(await holder!.confineLine(context, path, line)),
+			)
+			.catch((error: unknown) => failure.abort(error));
+	};
 	try {
 		const result = await runControl(path, request, summarizeSteps(progress, context.verbose()), {
 			socketPath: context.socketPath(),
-			signal: context.signal,
-			...(onLine !== undefined && {onLine: line => onLine(holder?.confineLine(path, line) ?? line)}),
-		});
+			signal: AbortSignal.any([context.signal, failure.signal]),
+			...(onLine !== undefined && {onLine: holder === undefined ? onLine : deliverConfined}),
+		}).finally(async () => delivered);
+		failure.signal.throwIfAborted();
 		progress.clear();
 		if (result.text !== '') printResult(context, result, result.text.replace(/\n?$/, '\n'));
 		return result;

@@ -2,8 +2,6 @@
 import {writeFileSync} from 'node:fs';
 import {Writable} from 'node:stream';
 import * as z from 'zod';
-import {findPrivateFiles, readPresentFile} from '../deploy/plan/present-file.ts';
-import {isOnlyPem} from '../deploy/plan/private-keys.ts';
 import {HolderChannel} from '../grants/deployer/channel.ts';
 import {
 	type CommandRequest,
@@ -12,27 +10,15 @@ import {
 	type RelayMessage,
 } from '../grants/deployer/protocol.ts';
 import {confineLine, confineRequest, type UnreadableFiles} from '../grants/deployer/requests.ts';
-import {isGranted, listGranted} from '../grants/grant.ts';
 import {describeError, EXIT, type ExitCode} from '../system/errors.ts';
 import {ignoreSystemError} from '../system/posix/errno.ts';
 import {escapeControls} from '../system/util/terminal-text.ts';
 import {type Holder, type RegisterCommand} from './context.ts';
+import {findUnreadable} from './files/private-content.ts';
 import {runProgram} from './run-program.ts';
 import {type Terminal} from './terminal.ts';
 
 const answerSchema = z.union([z.string().max(1000).nullable(), z.literal(false)]);
-
-/** A file that cannot be examined may be a password. */
-const findUnreadable = ({grant, mountpoint}: CommandSetup): UnreadableFiles =>
-	ignoreSystemError(() => {
-		let found: UnreadableFiles = 'none';
-		for (const top of listGranted(grant, 'inspect').filter(each => !isGranted(grant, 'read', each)))
-			for (const path of findPrivateFiles(mountpoint, top)) {
-				if (!isOnlyPem(readPresentFile(mountpoint, path).content)) return 'any';
-				found = 'pem';
-			}
-		return found;
-	}) ?? 'any';
 
 const createHolder = (setup: CommandSetup, request: CommandRequest, channel: HolderChannel): Holder => {
 	/** One scan serves all lines of a response. */
@@ -49,7 +35,8 @@ const createHolder = (setup: CommandSetup, request: CommandRequest, channel: Hol
 			if (unreadable !== 'any') unreadable = undefined;
 			return confineRequest(setup, path, body);
 		},
-		confineLine: (path, line) => confineLine(setup, path, line, () => (unreadable ??= findUnreadable(setup))),
+		confineLine: async (context, path, line) =>
+			confineLine(setup, path, line, async () => (unreadable ??= await findUnreadable(context))),
 	};
 };
 

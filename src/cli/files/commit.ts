@@ -20,6 +20,7 @@ import {createNodeNamer} from '../find-node.ts';
 import {fetchStatus, fetchStableStatus} from '../inspect/status.ts';
 import {identifyAuthor} from './author.ts';
 import {formatLogLine} from './log.ts';
+import {proveTree} from './snapshot.ts';
 
 /** Each journal record of the transaction repeats the message. */
 const MESSAGE_MAX_CHARS = 200;
@@ -72,12 +73,14 @@ export const conflictError = async (
 
 /** Returns `TransactionRequest.excluded` for the holder of a grant. Throws as `scanTarget`. */
 const listExcluded = async (
-	{holder, signal}: CommandContext,
+	context: CommandContext,
 	{top, exclude, current, conflicts}: Proposal,
 ): Promise<BytePath[] | undefined> => {
+	const {holder, signal} = context;
 	if (holder === undefined || exclude === undefined || conflicts !== 'tree') return undefined;
 	const isExcluded = await compileExclusions(top, exclude);
-	const entries = [...current, ...(await scanTarget(holder.mountpoint, top, signal, isExcluded))];
+	const tree = await proveTree(context, holder.mountpoint);
+	const entries = [...current, ...(await scanTarget(tree, top, signal, isExcluded))];
 	return entries.flatMap(([path, {kind}]) => (isExcluded(path, kind === 'directory') ? [path] : []));
 };
 

@@ -1,12 +1,18 @@
 /** The rule for every command that gives a file's content to the holder of a grant. */
-import {findPrivateFiles, readPresentFile} from '../../deploy/plan/present-file.ts';
-import {isGranted} from '../../grants/grant.ts';
+import {isPublicIn} from '../../deploy/plan/exposure.ts';
+import {readPresentFile} from '../../deploy/plan/present-file.ts';
+import {isOnlyPem} from '../../deploy/plan/private-keys.ts';
+import {type UnreadableFiles} from '../../grants/deployer/requests.ts';
+import {isGranted, listGranted} from '../../grants/grant.ts';
+import {type TreeAccess} from '../../store/tree/reader.ts';
+import {scanTree} from '../../store/tree/scan.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
-import {type BytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, isWithin, listAncestors} from '../../system/util/byte-path.ts';
 import {type CommandContext, runOperation} from '../context.ts';
 import {identifyAuthor} from './author.ts';
+import {proveTree} from './snapshot.ts';
 
 /** Whether the user may read a path even if not every local user can. */
 export const mayReadPrivate = ({holder}: CommandContext, path: BytePath): boolean =>
@@ -48,6 +54,40 @@ export const releasePrivateContent = async (
 	for (const path of added) recorded.add(path);
 };
 
+/**
+ * Lists the private files in some directories of a holder. A directory that cannot be scanned stands for its files.
+ * @throws The signal's reason.
+ */
+const listPrivateFiles = async (context: CommandContext, tops: readonly BytePath[]): Promise<BytePath[]> => {
+	const [{holder, signal}, files] = [context, new Set<BytePath>()];
+	let tree: TreeAccess | undefined;
+	for (const top of tops)
+		try {
+			// A rollback waits for this scan, which takes ten times as long through the mount.
+			tree ??= await proveTree(context, holder!.mountpoint);
+			const scan = await scanTree(tree, {signal, top});
+			if (listAncestors(top).some(each => scan.get(each)?.kind === 'symlink')) files.add(top);
+			for (const [path, {kind}] of scan)
+				if (kind === 'file' && isWithin(path, top) && !isPublicIn([scan], path)) files.add(path);
+		} catch (error) {
+			signal.throwIfAborted();
+			if (!(error instanceof HekafsError)) throw error;
+			files.add(top);
+		}
+	return [...files];
+};
+
+/** Classifies the files that a holder may not read. One that cannot be examined may be a password. */
+export const findUnreadable = async (context: CommandContext): Promise<UnreadableFiles> => {
+	const {grant, mountpoint} = context.holder!;
+	const tops = listGranted(grant, 'inspect').filter(each => !isGranted(grant, 'read', each));
+	const files = await listPrivateFiles(context, tops);
+	const isPem = (path: BytePath): boolean =>
+		ignoreSystemError(() => isOnlyPem(readPresentFile(mountpoint, path).content)) === true;
+	if (files.length === 0) return 'none';
+	return files.every(isPem) ? 'pem' : 'any';
+};
+
 /** Shorter words occur in any text. */
 const QUOTED_WORD = /\w{6,}/g;
 
@@ -62,10 +102,7 @@ export const recordQuotes = async (
 	const [{holder}, words] = [context, [...new Set(messages.join(' ').match(QUOTED_WORD))]];
 	if (holder === undefined || words.length === 0) return;
 	const {mountpoint, grant} = holder;
-	// Another writer may be removing files.
-	const files = grant.read.flatMap(
-		top => ignoreSystemError(() => [...findPrivateFiles(mountpoint, top)]) ?? top,
-	);
+	const files = await listPrivateFiles(context, grant.read);
 	const isQuoted = (path: BytePath): boolean => {
 		const content = ignoreSystemError(() => readPresentFile(mountpoint, path).content);
 		return words.some(word => content?.includes(word) ?? true);

@@ -89,12 +89,12 @@ const mayQuote = (message: string, files: UnreadableFiles): boolean =>
  * Removes from a line of a response what concerns other directories or private files.
  * @param findUnreadable Is called only for the output of a hook.
  */
-export const confineLine = (
+export const confineLine = async (
 	{grant}: HolderScope,
 	path: OperationPath,
 	line: string,
-	findUnreadable: () => UnreadableFiles,
-): string => {
+	findUnreadable: () => Promise<UnreadableFiles>,
+): Promise<string> => {
 	// Casts: only root can serve the control socket.
 	if (path === '/v1/hook-results') {
 		const {node, hook, result, problem, patterns, directories} = JSON.parse(line) as HookReport;
@@ -103,7 +103,7 @@ export const confineLine = (
 		const isShown =
 			problem === null ||
 			((isOwnFollower || watchesOnly(grant, patterns)) &&
-				(result === 'unknown' || !mayQuote(problem, findUnreadable())));
+				(result === 'unknown' || !mayQuote(problem, await findUnreadable())));
 		return JSON.stringify({
 			node,
 			hook,

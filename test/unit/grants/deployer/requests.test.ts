@@ -45,23 +45,25 @@ test('only --read lets a holder select a private version', t => {
 	t.like(select('shared/f'), {isPublicOnly: false, marksPrivate: true});
 });
 
-test('a holder sees the output only of hooks that watch nothing but files that it may read', t => {
-	const isShown = (fields: object, unreadable: UnreadableFiles = 'none'): boolean => {
+test('a holder sees the output only of hooks that watch nothing but files that it may read', async t => {
+	const isShown = async (fields: object, unreadable: UnreadableFiles = 'none'): Promise<boolean> => {
 		const report = {node: NODE_A, hook: 'h', result: 'failed', problem: 'OUTPUT', ...fields};
-		const line = confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report), () => unreadable);
+		const line = await confineLine(SCOPE, '/v1/hook-results', JSON.stringify(report), async () =>
+			Promise.resolve(unreadable),
+		);
 		t.deepEqual(Object.keys(JSON.parse(line) as object), ['node', 'hook', 'result', 'problem']);
 		return line.includes('OUTPUT');
 	};
-	t.true(isShown({patterns: ['t/app/**', 'shared/*.conf']}));
-	t.true(isShown({patterns: ['**'], directories: ['t/app/web']}));
-	t.false(isShown({patterns: ['t/app/**']}, 'any'));
-	t.true(isShown({patterns: ['t/app/**']}, 'pem'));
-	t.false(isShown({patterns: ['t/app/**'], problem: 'OUTPUT MIGHAgEAMBMGByqGSM49'}, 'pem'));
-	t.false(isShown({patterns: ['**'], directories: ['t/app/web']}, 'any'));
-	t.true(isShown({result: 'unknown', directories: ['t/app/web']}, 'any'));
-	t.false(isShown({patterns: ['**'], directories: ['t/app', 'db']}));
+	t.true(await isShown({patterns: ['t/app/**', 'shared/*.conf']}));
+	t.true(await isShown({patterns: ['**'], directories: ['t/app/web']}));
+	t.false(await isShown({patterns: ['t/app/**']}, 'any'));
+	t.true(await isShown({patterns: ['t/app/**']}, 'pem'));
+	t.false(await isShown({patterns: ['t/app/**'], problem: 'OUTPUT MIGHAgEAMBMGByqGSM49'}, 'pem'));
+	t.false(await isShown({patterns: ['**'], directories: ['t/app/web']}, 'any'));
+	t.true(await isShown({result: 'unknown', directories: ['t/app/web']}, 'any'));
+	t.false(await isShown({patterns: ['**'], directories: ['t/app', 'db']}));
 	for (const patterns of [undefined, [], ['t/app/**', 'db/f'], ['t/*/f'], ['**'], ['t/app*/f']])
-		t.false(isShown({patterns}), String(patterns));
+		t.false(await isShown({patterns}), String(patterns));
 });
 
 test('no line of the log shows a holder anything of other directories', async t => {
