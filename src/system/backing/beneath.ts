@@ -60,8 +60,11 @@ export class ResolvedPath implements Disposable {
 			parents,
 			O.PATH,
 		);
-		if (this.#directory < 0)
-			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
+		if (this.#directory < 0) {
+			const error = systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
+			// As in the errors of node:fs, by which `ignoreSystemError` recognizes them.
+			throw Object.assign(error, {syscall: 'openat'});
+		}
 		const name = path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1);
 		this.full = procFdPath(this.#directory, Buffer.from(name));
 	}

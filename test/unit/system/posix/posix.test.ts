@@ -3,6 +3,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
+import {ResolvedPath} from '../../../../src/system/backing/beneath.ts';
 import {
 	fstatfs,
 	futimens,
@@ -89,6 +90,10 @@ test('getErrno returns the errno of a system error, and EIO for other errors', t
 });
 
 test('ignoreSystemError hides a failed system call, but no programming error', t => {
+	t.is(
+		ignoreSystemError(() => new ResolvedPath('/proc', Buffer.from('none/name'))),
+		undefined,
+	);
 	t.is(
 		ignoreSystemError(() => fs.statSync('/proc/none')),
 		undefined,
