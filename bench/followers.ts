@@ -1,6 +1,6 @@
 /** `npm run bench -- followers`: compares followers with watchers of etcd that write the same files. */
 import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
-import {join, resolve} from 'node:path';
+import {dirname, join, resolve} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
@@ -22,7 +22,7 @@ const USAGE = `Usage: npm run bench -- followers [OPTION]…
   --files N         default: 500
   --followers N     processes that write files (default: 20)
   --simulated N     further connections, in three processes (default: 1000)
-  --seconds N       duration of each idle measurement (default: 60)
+  --seconds N       duration of each idle measurement; 0 omits them (default: 60)
   --rounds N        default: 5
   --write           write the table to docs/reference/BENCHMARKS.md
 `;
@@ -167,6 +167,28 @@ class Side {
 			this.#add(`requests to bricks for that write, with ${who}`, (await takeRequests()).total);
 	}
 
+	/** The first write only lets the node find the watcher. */
+	async measureInotify(): Promise<void> {
+		if (this.#isEtcd) return;
+		const {target, hosts} = this.#store;
+		const script = `inotifywait -m -e close_write ${target}/${dirname(CHANGED)} | while read -r _; do echo "at $(date +%s%3N)"; done`;
+		await using watcher = await this.#host.spawn(['sh', '-c', script]);
+		await watcher.waitForOutput(/established/);
+		const readTimes = (): number[] =>
+			[...watcher.output().matchAll(/^at (\d+)$/gm)].map(([, ms]) => Number(ms));
+		for (let i = 0; i < 3; i++) {
+			const {length} = readTimes();
+			const writtenMs = Number(await hosts[1]!.shell(`echo ${i} >${target}/${CHANGED} && date +%s%3N`));
+			await waitFor(() => readTimes().length > length, {what: 'the watcher has the event'});
+			if (i > 0)
+				this.#add(
+					'from the return of a write until an inotify event on another member: ms',
+					Math.max(0, readTimes()[length]! - writtenMs),
+				);
+			await delay(WRITE_PAUSE_MS);
+		}
+	}
+
 	async measureIdle(): Promise<void> {
 		await using empty = await this.#host.spawn(['node', '-e', 'setInterval(() => {}, 1e6)']);
 		const sumDaemon = this.#contender.findDaemon!();
@@ -226,12 +248,13 @@ const measureAll = async (labs: Lab[]): Promise<string> => {
 	for (const side of sides) await side.prepare();
 	// The same write without followers, whose requests are the target.
 	await interleave(async (side, round) => side.measureWrite(round));
+	await interleave(async side => side.measureInotify());
 	await interleave(async (side, round) => side.measureFirstCopy(round));
 	await interleave(async side => side.measureGrep());
 	for (const start of ['startFollowers', 'startSimulated'] as const) {
 		for (const side of sides) await side[start]();
 		await interleave(async (side, round) => side.measureWrite(round));
-		await Promise.all(sides.map(async side => side.measureIdle()));
+		if (Number(options.seconds) > 0) await Promise.all(sides.map(async side => side.measureIdle()));
 	}
 	const rows = [...new Set(sides.flatMap(({samples}) => [...samples.keys()]))];
 	return table(

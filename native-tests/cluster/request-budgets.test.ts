@@ -43,6 +43,8 @@ const BUDGETS = {
 	/** Of two standbys' nodes. Most of it is for following the journal of the leader, which has just created the file. */
 	'waiting for a lock': {perOperation: 0, perSecond: 70},
 	'periodic overwrite': {perOperation: 105, perSecond: 25},
+	/** The same budget: followers on all members add no request. */
+	'periodic overwrite with followers': {perOperation: 105, perSecond: 25},
 	'burst of create': {perOperation: 55, perSecond: 80},
 	'burst of overwrite': {perOperation: 59, perSecond: 80},
 	'burst of replace': {perOperation: 80, perSecond: 80},
@@ -180,6 +182,21 @@ const startCandidates = async (hosts: readonly Host[]): Promise<AsyncDisposable>
 	return candidates;
 };
 
+/** Starts a follower of the directory `work` on each host. */
+const startFollowers = async (hosts: readonly Host[]): Promise<AsyncDisposable> => {
+	const followers = new AsyncDisposableStack();
+	const command = ['node', hfsConfigPath];
+	for (const host of hosts) {
+		await host.shell(
+			`"$@" grant create ${host.name} --read work | "$@" grant redeem --out /srv/grant`,
+			command,
+		);
+		const follower = await host.spawn([...command, 'follow', '/srv/followed', '--grant', '/srv/grant']);
+		await followers.use(follower).waitForOutput(/following/);
+	}
+	return followers;
+};
+
 const openStore = async (hosts: readonly Host[]): Promise<Store> => ({
 	hosts,
 	target: ROOT,
@@ -239,6 +256,10 @@ nativeTest(
 		await withStatusWriters(store, async () =>
 			check('reading under writers', async () => readTree(store, FILES)),
 		);
+		{
+			await using _followers = await startFollowers(store.hosts);
+			await check('periodic overwrite with followers', async () => overwritePeriodically(store, 2));
+		}
 
 		// The announcement of a node that was powered off must not cost anything in other directories either.
 		await cluster.host(3).powerOff();

@@ -1,10 +1,8 @@
 /** Assembles the journal, the history, the mirror, the leases, the snapshots, the transactions and the watches. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type PeerContact} from '../membership/peer-answer.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Backing} from '../system/backing/backing.ts';
 import {HekafsError} from '../system/errors.ts';
-import {VERSION} from '../system/version.ts';
 import {LastBackup} from './backup/last-backup.ts';
 import {getMirrorDirectory, getRetiredDirectory} from './directories.ts';
 import {type HistoryLimits} from './history/events.ts';
@@ -76,7 +74,6 @@ export interface StoreOptions
 		listServerClocks: ClusterClockOptions['listSamples'];
 		reports(): readonly StatusReport[];
 		members(): readonly Member[];
-		listContacts(): readonly PeerContact[];
 		pollAll(): Promise<unknown>;
 	};
 	readonly members: KeyedMembers;
@@ -130,13 +127,16 @@ export class Store {
 		this.#resumePoint = takeResumePoint(getMirrorDirectory(settings.state));
 		this.journal = new Journal({
 			saved: this.#resumePoint?.journals,
-			onPastRecords: (from, records) => onRecords(from, records, false),
+			onPastRecords: (from, records) => {
+				this.changes.tree.addCommits(from, records);
+				onRecords(from, records, false);
+			},
 			node,
 			counter: this.counter,
 			overlay: () => this.#overlay,
 			clockOffsetMs: () => this.history.clock.measureOffsetMs(),
 			onRecords: (from, records, areNew) => {
-				this.changes.addJournaled(from, records, areNew || this.journal.isResumed);
+				this.changes.addJournaled(from, records, areNew);
 				// The record also reaches a node that was unreachable during the purge.
 				if (records.some(({operation}) => operation === 'purge')) {
 					this.#overlay?.forgetRecentFiles();
@@ -182,10 +182,7 @@ export class Store {
 			awaitMirrorDisk: async () => this.mirror?.awaitDisk(),
 			isServer: () => this.#isServer,
 			// A member of 0.6.0 would not wait for the hooks of the packed paths, and could serve a part of them without quorum.
-			mayPackRecords() {
-				const versions = new Map(options.discovery.listContacts().map(({uuid, version}) => [uuid, version]));
-				return options.members.listOthers().every(uuid => versions.get(uuid) === VERSION);
-			},
+			mayPackRecords: () => this.changes.hints.areSentByAll,
 			requireLocks: async pid => this.#overlay!.requireLocks(pid),
 		});
 		this.changes = new Changes({

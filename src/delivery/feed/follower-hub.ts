@@ -335,7 +335,9 @@ export class FollowerHub {
 		directories: readonly BytePath[],
 	): BytePath | undefined {
 		const changed = kind === 'transaction' ? this.#transactions.get(id) : undefined;
-		const relevant = [...(changed ?? [[path, true] as const])].flatMap(([each, isDeep]) => isDeep || directories.some(directory => isWithin(each, directory)) ? [each] : []);
+		const relevant = [...(changed ?? [[path, true] as const])].flatMap(([each, isDeep]) =>
+			isDeep || directories.some(directory => isWithin(each, directory)) ? [each] : [],
+		);
 		const paths = intersectPaths(relevant, directories);
 		return paths.length === 0 ? undefined : findCommonAncestor(paths);
 	}

@@ -1,17 +1,14 @@
 /** Serves followers, and makes those of all members known to deployments, rollouts, `status` and `purge`. */
 import {type RelayedTurns} from '../rollout/hook-turn.ts';
 import {identifyFollower} from './protocol.ts';
-import {
-	type DeliveryBody,
-	type DeliveryReply,
-	type FollowerRequest,
-} from '../rollout/endpoints.ts';
+import {type DeliveryBody, type DeliveryReply, type FollowerRequest} from '../rollout/endpoints.ts';
 import {type FollowerContext, FollowerHub, type FollowerHubOptions} from './follower-hub.ts';
 import {FollowerList, type FollowerListOptions} from '../rollout/follower-list.ts';
 import {TurnRelay, type TurnRelayOptions} from '../rollout/turn-relay.ts';
 import {computeHookScope} from '../rollout/turn-table.ts';
 
-export type FollowerServiceOptions = FollowerHubOptions & Omit<TurnRelayOptions & FollowerListOptions, 'listGrants' | 'source'>;
+export type FollowerServiceOptions = FollowerHubOptions &
+	Omit<TurnRelayOptions & FollowerListOptions, 'listGrants' | 'source'>;
 
 /** The followers of the cluster. Without a grant, it sends no request. */
 export class FollowerService {

@@ -47,7 +47,8 @@ export class TurnRelay {
 	 * @throws DisclosedError HEKAFS_MOUNT_LOST or HEKAFS_BUSY
 	 */
 	async addFollowerTurn(record: TurnRecord, parallel: number | undefined): Promise<RelayedTurns> {
-		if (this.#options.source.getMount() === undefined) throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
+		if (this.#options.source.getMount() === undefined)
+			throw new DisclosedError('HEKAFS_MOUNT_LOST', 'the member has no quorum');
 		if (!this.#turns.add(record)) throw new DisclosedError('HEKAFS_BUSY', 'the grant has too many hooks');
 		await this.#replicate(record);
 		return this.#turns.find(record, parallel);

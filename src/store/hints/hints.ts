@@ -56,10 +56,15 @@ export class Hints {
 		this.#sender.stop();
 	}
 
+	/** Whether every other member has sent a hint, and so runs a later version than 0.6.0. */
+	get areSentByAll(): boolean {
+		return this.#options.members.listOthers().every(node => this.#received.has(node));
+	}
+
 	/** Whether some member's records arrive only through its journal. */
 	get hasSilentMember(): boolean {
 		const {members} = this.#options;
-		return members.listOthers().some(node => !this.#received.has(node) || members.isDown(node));
+		return !this.areSentByAll || members.listOthers().some(node => members.isDown(node));
 	}
 
 	/** Whether a member has announced records that have not been read from its journal. */

@@ -3,7 +3,7 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {computeSetId, type ServerSet} from '../../membership/server-set.ts';
 import {Hints, type HintsOptions} from '../hints/hints.ts';
 import {type JournalRecord} from '../journal/format.ts';
-import {type QueuedRecord} from '../journal/journal.ts';
+import {type Journal, type QueuedRecord} from '../journal/journal.ts';
 import {type Leases} from '../lease/leases.ts';
 import {type Mirror} from '../mirror/mirror.ts';
 import {type Transactions} from '../transaction/transactions.ts';
@@ -15,7 +15,7 @@ export interface ChangesOptions
 	readonly node: WatchedTreeOptions['node'] & {
 		readonly current: {readonly set?: ServerSet | undefined} | undefined;
 	};
-	readonly journal: WatchedTreeOptions['journal'] & HintsOptions['journal'];
+	readonly journal: WatchedTreeOptions['journal'] & HintsOptions['journal'] & Pick<Journal, 'isResumed'>;
 	readonly leases: () => (ReturnType<WatchedTreeOptions['leases']> & Pick<Leases, 'unjournaled'>) | undefined;
 	readonly getMirror: () => (WatchedMirror & Pick<Mirror, 'applyRemoteRecords'>) | undefined;
 	readonly transactions: Pick<Transactions, 'abandoned' | 'isBusy'>;
@@ -70,10 +70,10 @@ export class Changes {
 
 	/** See `JournalOptions.onRecords`. The mirror gets the hinted records again, so that no lease depends on a hint. */
 	addJournaled(from: NodeUuid, records: readonly JournalRecord[], areNew: boolean): void {
-		const {node, start} = this.#options;
-		this.#queueForMirror(from, records, areNew);
+		const {node, start, journal} = this.#options;
+		this.#queueForMirror(from, records, areNew || journal.isResumed);
 		if (!areNew)
-			this.tree.addRecords(
+			this.tree.addCommits(
 				from,
 				records.filter(({counter}) => from !== node.self || counter <= start),
 			);

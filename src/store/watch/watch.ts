@@ -16,7 +16,13 @@ import {getSize} from '../mirror/record.ts';
 import {type TreeAccess} from '../tree/reader.ts';
 import {type Confirmer} from './confirmer.ts';
 import {ListedPaths} from './listed-paths.ts';
-import {type ChangedPaths, mergeChanges, type TreeWatch, type WatchedState, type WatchTarget} from './source.ts';
+import {
+	type ChangedPaths,
+	mergeChanges,
+	type TreeWatch,
+	type WatchedState,
+	type WatchTarget,
+} from './source.ts';
 import {SAVE_STEP_MS, UnfinishedSaves} from './unfinished-saves.ts';
 import {type TreeViews} from './views.ts';
 

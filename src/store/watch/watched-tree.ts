@@ -8,7 +8,14 @@ import {locateChanges} from '../mirror/record-changes.ts';
 import {type StoreNode} from '../node.ts';
 import {type TreeAccess} from '../tree/reader.ts';
 import {Confirmer, type ConfirmerOptions} from './confirmer.ts';
-import {type Commit, type CommitSource, mergeChanges, type TreeSource, type TreeWatch, type WatchTarget} from './source.ts';
+import {
+	type Commit,
+	type CommitSource,
+	mergeChanges,
+	type TreeSource,
+	type TreeWatch,
+	type WatchTarget,
+} from './source.ts';
 import {TreeViews, type TreeViewsOptions} from './views.ts';
 import {Watch, type WatchParts} from './watch.ts';
 
@@ -79,16 +86,24 @@ export class WatchedTree implements TreeSource, CommitSource {
 		await this.confirmer.confirm([]);
 	}
 
-	/** Call once with each record of any node, after the mirror has queued it. */
+	/** Call once with each new record of any node, after the mirror has queued it. */
 	addRecords(node: NodeUuid, records: readonly JournalRecord[]): void {
 		for (const record of this.isWatched ? records : []) {
 			const locations = locateChanges(record);
 			for (const watch of this.#watches) watch.addRecord(record, locations);
 		}
+		this.addCommits(node, records);
+	}
+
+	/** Call with the past records after a start. A new watch reads everything anyway. */
+	addCommits(node: NodeUuid, records: readonly JournalRecord[]): void {
 		for (const [id, own] of Map.groupBy(records, ({transaction}) => transaction?.id)) {
 			if (id === undefined) continue;
 			// The files of a new directory have no records of their own.
-			const paths = mergeChanges(undefined, own.map(({operation, path, to}) => [toBytePath(to ?? path!), operation !== 'chmod']));
+			const paths = mergeChanges(
+				undefined,
+				own.map(({operation, path, to}) => [toBytePath(to ?? path!), operation !== 'chmod']),
+			);
 			const commit = {id, paths, isLocal: node === this.#node.self};
 			for (const listener of this.#commitListeners) listener(commit);
 		}

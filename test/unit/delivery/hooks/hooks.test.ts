@@ -233,8 +233,7 @@ test("a transaction's directory stands for the files below it, unless only its a
 	const [commits, hook] = [new CommitResults(), hooks.all[0]!];
 	const stamps = pathMap([['new/sub/f', '1']]);
 	const commit = (id: string, operation: string, path: string): void =>
-		// Cast: the other fields are not read.
-		void commits.addRecords([{transaction: {id}, operation, path: Buffer.from(path), to: null} as never]);
+		commits.addCommit({id, paths: pathMap([[path, operation !== 'chmod']]), isLocal: true});
 	/** Returns the hooks that have run for a transaction. The clock stands still, so no delay ends. */
 	const scan = async (id: string): Promise<string[]> => {
 		commits.recordScan(hooks.all, {stamps, files: new Map()});
