@@ -9,6 +9,7 @@ import {
 	APPLY_RELEASE,
 	writeRelease,
 } from '../support/cluster/releases.ts';
+import {readUntilMirrorServes} from '../support/cluster/read-sources.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {nativeTest, LAB} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
@@ -102,6 +103,8 @@ nativeTest(
 		const cluster = await useCluster(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir -p /srv/$1 && cd /srv/$1 && seq ${LARGE_FILES} | split -l 1`, [LARGE_DIRECTORY]);
+		// A node that has not read yet knows no scopes, so its write would wait at any barrier.
+		await readUntilMirrorServes(h2, async () => h2.readFile(`${ROOT}/format`));
 		await pauseCommit(h1, 'commit:root-released', ['apply', '/srv/large', 'large', '--yes']);
 		// The kernel makes the creations in a directory wait for its lookups, so the reader needs another node.
 		await using reader = await h3.spawn(['sh', '-c', `cat ${ROOT}/${LARGE_DIRECTORY}/* | wc -l`]);
