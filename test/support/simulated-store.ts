@@ -278,7 +278,7 @@ export class SimulatedStore {
 		this.journal.start();
 		this.transactions.start();
 		this.changes.hints.start();
-		this.#world.volume.holdClock(this.consumers.hooks.reload());
+		this.#world.volume.queueRealWork(async () => this.consumers.hooks.reload());
 		this.run('set the gate', {atLeastEveryMs: CONTROL_LOOP_MS}, async () => {
 			const state = this.mount.isConnected ? 'open' : 'refusing';
 			// Cast: the simulation has only one mount.

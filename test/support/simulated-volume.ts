@@ -129,6 +129,11 @@ export class SimulatedVolume implements AsyncDisposable {
 		this.#realWork = Promise.allSettled([this.#realWork, work]);
 	}
 
+	/** Like `holdClock`, but starts the work after all earlier work, which could otherwise end in any order. */
+	queueRealWork(work: () => Promise<unknown>): void {
+		this.holdClock(Promise.resolve(this.#realWork).then(work));
+	}
+
 	/** Advances the clock by `ms`, or until `isDone` returns true. */
 	async advance(ms: number, isDone: () => boolean): Promise<void> {
 		const untilMs = this.clock.now() + ms;

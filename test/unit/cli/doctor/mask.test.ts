@@ -105,9 +105,11 @@ test('masks file names in daemon log lines about rejections, plugins and repairs
 
 test('recognizes the prefix of every log call in the plugin and repair sources', t => {
 	const source = new URL('../../../../../src/', import.meta.url);
-	const plugins = readdirSync(new URL('deploy/', source), {encoding: 'utf8', recursive: true})
-		.filter(name => name.includes('.'))
-		.map(name => `deploy/${name}`);
+	const plugins = ['deploy/', 'delivery/'].flatMap(folder =>
+		readdirSync(new URL(folder, source), {encoding: 'utf8', recursive: true})
+			.filter(name => name.includes('.'))
+			.map(name => folder + name),
+	);
 	const texts = [
 		...plugins,
 		'repair/split-brain/repair-schedule.ts',
