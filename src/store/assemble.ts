@@ -200,6 +200,7 @@ export class Store {
 					covers && {directory: getMirrorDirectory(settings.state), covers},
 				),
 		});
+		this.batches.isAwaited = () => this.changes.tree.isWatched || this.changes.hints.wasCompared;
 		this.snapshots = new Snapshots({
 			clock: node.ports,
 			holdAll: async () => this.quiescer.holdAll(),

@@ -39,6 +39,8 @@ export class Hints {
 	readonly #sender: HintSender;
 	/** The members whose hints reach this node. */
 	readonly #received = new Map<NodeUuid, ReceivedCounters>();
+	/** Whether a member has asked for this node's counter, which only one with hooks or followers does. */
+	wasCompared = false;
 
 	constructor(options: HintsOptions) {
 		this.#options = options;
@@ -96,6 +98,7 @@ export class Hints {
 	/** Handles `/v1/peer/counter`. The reply covers every change whose request has returned on this node. */
 	describe({after}: HintPosition): MemberCounter {
 		const {journal, members, describeSelf} = this.#options;
+		this.wasCompared = true;
 		journal.collect();
 		return {...this.#sender.describe(after), ...describeSelf(), keyring: members.getDigest()};
 	}

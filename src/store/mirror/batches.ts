@@ -82,8 +82,10 @@ export class Batches {
 	readonly #listBricks: (filesystem: string) => readonly BrickReader[];
 	readonly #lock = pLimit(1);
 	readonly #reads = new LRUCache<string, BrickRead>(RECENT_READS);
-	readonly #thread = new CallThread<BatchFunctions>(MODULE, THREAD_IDLE_MS);
+	readonly #thread = new CallThread<BatchFunctions>(MODULE, THREAD_IDLE_MS, () => this.isAwaited());
 	#pausedUntilMs = -Infinity;
+	/** Whether hooks or followers of any node wait for changes. The start of the thread would double their delay. */
+	isAwaited = (): boolean => false;
 
 	/**
 	 * @param listBricks Returns the connected servers, with the one that sends the contents first. Returns none unless

@@ -9,8 +9,11 @@ import {type Mirror} from '../mirror/mirror.ts';
 import {type ProvedMirror, type ProvedTree, type TreeAccess} from '../tree/reader.ts';
 import {type ChangedPaths} from './source.ts';
 
-/** The mirror gets about as long to catch up as reading the changes from the servers would take. */
-const READ_MS = {fixed: 50, perPath: 5};
+/**
+ * How long the mirror gets to catch up. A machine that is merely busy must not reach the limit, since reading from the
+ * servers would load it further.
+ */
+const READ_MS = {fixed: times.tickMs, perPath: 5};
 /** More paths would fill the mirror's queue, so their directories are compared instead. */
 const RECHECKS_MAX = 64;
 

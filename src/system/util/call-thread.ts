@@ -31,13 +31,15 @@ export const serveCalls = (functions: ThreadFunctions): void => {
 export class CallThread<Functions extends ThreadFunctions> {
 	readonly #module: URL;
 	readonly #idleMs: number;
+	readonly #isKept: () => boolean;
 	readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
 	#worker: Worker | undefined;
 	#cancelEnd = (): void => undefined;
 	#lastId = 0;
 
-	/** @param idleMs The thread ends after this long without a call. */
-	constructor(module: URL, idleMs: number) {
+	/** @param idleMs The thread ends after this long without a call, unless `isKept` returns true then. */
+	constructor(module: URL, idleMs: number, isKept = (): boolean => false) {
+		this.#isKept = isKept;
 		this.#module = module;
 		this.#idleMs = idleMs;
 	}
@@ -84,8 +86,9 @@ export class CallThread<Functions extends ThreadFunctions> {
 	}
 
 	#endIfIdle(): void {
-		if (this.#pending.size > 0) return;
-		this.#worker?.postMessage(null);
+		if (this.#pending.size > 0 || this.#worker === undefined) return;
+		if (this.#isKept()) return void this.start();
+		this.#worker.postMessage(null);
 		this.#worker = undefined;
 	}
 }
