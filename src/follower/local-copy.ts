@@ -80,9 +80,10 @@ export class LocalCopy {
 		const saved: Partial<FollowerStatus> = tree.meta.readJson(STATUS_FILE) ?? {};
 		const {contactAt = null, member = null, lastEdit = null} = saved;
 		this.#status = {release: null, isUpdating: false, contactAt, member, problem: null, lastEdit, hooks: []};
-		// After a kill just after a decision, the file still names the former release.
-		if (tree.state === undefined && saved.release != null) this.setStatus({});
+		// After a kill just after a decision, the file still says that the former release is in place.
+		if (tree.state === undefined && saved.release != null) this.setStatus({isUpdating: true});
 		this.#finishInterrupted();
+		this.#status.isUpdating = false;
 		this.#status.release = tree.state?.release ?? null;
 		if (tree.state !== undefined) this.#checkRelease(tree.scan());
 		this.setStatus({});

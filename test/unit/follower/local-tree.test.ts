@@ -117,7 +117,7 @@ test('a follower that is killed at any step of an update restarts with one state
 	t.true(mixed > 5);
 });
 
-test('a follower that is killed just after a decision names no release while its restart moves the files', async t => {
+test('a follower that is killed just after a decision reports an update while its restart moves the files', async t => {
 	const body = `const {syncBuiltinESMExports} = await import('node:module');
 		const {execFileSync} = await import('node:child_process');
 		const {fdatasyncSync, renameSync} = fs;
@@ -127,13 +127,16 @@ test('a follower that is killed just after a decision names no release while its
 		syncBuiltinESMExports();
 		await follower.receive('2', {'web/a': 'file 644 2'}, {});
 		fs.renameSync = (from, to) => {
-			if (String(to).endsWith('/a')) console.log(JSON.parse(fs.readFileSync(scratch + '/killed/.hekafs/status.json')).release);
+			if (String(to).endsWith('/a')) console.log(JSON.stringify(JSON.parse(fs.readFileSync(scratch + '/killed/.hekafs/status.json')), ['release', 'isUpdating']));
 			renameSync(from, to);
 		};
 		syncBuiltinESMExports();
 		await using restarted = new FedFollower(scratch + '/killed');
-		console.log(restarted.status.release);`;
-	t.like(await runWithFollower(body, {scratch: makeScratch(t), SITE}), {stdout: 'null\n2', stderr: ''});
+		console.log(restarted.status.release, restarted.status.isUpdating);`;
+	t.like(await runWithFollower(body, {scratch: makeScratch(t), SITE}), {
+		stdout: '{"release":null,"isUpdating":true}\n2 false',
+		stderr: '',
+	});
 });
 
 test('a follower syncs the name of its staging directory once, and all else before each step that needs it', async t => {
