@@ -65,7 +65,7 @@ if (parseInt(process.versions.node) < 26) {
 	process.exit(7);
 }
 END
-echo "$no_inspector" | tee -a $out/{hekafsd,hfs-config}.js >$out/hfs-status.js
+echo "$no_inspector" | tee -a $out/{hekafsd,hfs-config,hfs-follow}.js >$out/hfs-status.js
 echo "if (process.env.HEKAFS_NOHUP) process.on('SIGHUP', () => undefined);" | tee -a $out/hekafsd.js >>$out/hfs-config.js
 cat >>$out/hekafsd.js <<'END'
 // Calls that hang on a mount can occupy about 20 threads, and DNS lookups half of the pool. The first call starts the pool; subprocesses must not inherit its size.
@@ -89,7 +89,7 @@ declare_build="require('node:worker_threads').setEnvironmentData('hekafs-build',
 echo "$declare_build" >>$out/hekafsd.js
 echo "if (require('node:worker_threads').getEnvironmentData('hekafs-build') !== '$worker_bundle') return setInterval(() => undefined, 2 ** 30);" >$out/serving-thread.js
 # The code cache would cost a follower 6 MiB for as long as it runs.
-echo "if (!process.argv.includes('--once')) return require('./$(basename $out/hfs-follow.*.bundle.js)');" >$out/hfs-follow.js
+echo "if (!process.argv.includes('--once')) return require('./$(basename $out/hfs-follow.*.bundle.js)');" >>$out/hfs-follow.js
 for file in "$out"/*.bundle.js; do
 	name=${file##*/}
 	echo "require('./code-cache.cjs').run(\`\${__dirname}/$name\`);" >>"$out/${name%%.*}.js"
