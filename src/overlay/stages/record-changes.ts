@@ -36,7 +36,7 @@ export interface RecordingParts {
 }
 
 /** The changes of a request: undefined if there are none, and an empty list if they are unknown. */
-type Changes = readonly HistoryChange[] | undefined;
+type RequestChanges = readonly HistoryChange[] | undefined;
 /** A name in a directory, and its path before the request. */
 type ResolvedName = Required<InodeLocation> & {readonly path: Buffer | null; readonly directory: bigint};
 
@@ -273,7 +273,7 @@ class ChangeReporter {
 		operation: Operation,
 		target: ChangeTarget,
 		result: T | Errno,
-		describe: (result: T) => Changes,
+		describe: (result: T) => RequestChanges,
 	): T | Errno {
 		const atMs = monotonicMs();
 		const counter = this.#parts.recorder.record(caller, operation, isErrno(result) ? result : 0, target);
@@ -323,7 +323,7 @@ class ChangeReporter {
 	 * Passes changes to the history. Unknown changes become a gap since the start of the request.
 	 * @param counter Of the request's journal record.
 	 */
-	send(caller: Caller, changes: Changes, counter?: number, atMs = monotonicMs()): void {
+	send(caller: Caller, changes: RequestChanges, counter?: number, atMs = monotonicMs()): void {
 		const {dirty, history, recorder} = this.#parts;
 		if (changes === undefined || history === undefined) return;
 		const uid = recorder.getAuthor(caller);
