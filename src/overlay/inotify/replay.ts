@@ -283,7 +283,9 @@ export class InotifyReplay {
 		const sinceMs = this.#clock.now();
 		for (const record of records.flatMap(expandRecord)) this.#received.push({record, sinceMs});
 		if (records.length === 0) return;
-		if (this.#isBackedOff || this.isWatched) this.#task.wake();
+		// A replay beside the writer is slow, and would delay the events of the write. The next tick is soon enough.
+		const isSaveStart = records.every(({operation}) => operation === 'create' || operation === 'truncate');
+		if (this.isWatched ? !isSaveStart : this.#isBackedOff) this.#task.wake();
 		else this.#wakeSoon();
 	}
 
@@ -332,11 +334,18 @@ export class InotifyReplay {
 		if (this.#isBackedOff) await this.#scanIfDue(overlay);
 		const isFollowing = this.isWatched && (await this.#options.pollJournals());
 		await this.#queueReceived();
-		const nowMs = this.#clock.now();
+		// The known watchers need not wait for a scan, which takes longer the more files are open on the machine.
+		if (this.isWatched) await this.#deliverWatched(overlay);
 		await this.#scanIfDue(overlay);
 		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
 		if (this.#missingSinceMs !== undefined && (isFollowing || !this.isWatched))
 			await this.#queueMissedEvents(overlay, this.#missingSinceMs);
+		await this.#deliverWatched(overlay);
+	}
+
+	async #deliverWatched(overlay: ReplayOverlay): Promise<void> {
+		const nowMs = this.#clock.now();
+		this.#lastUsedMs = nowMs - overlay.idleForMs;
 		const events = await this.#loopFilter.filterEvents(coalesceEvents(this.#takeWatchedEvents(nowMs)), nowMs);
 		if (events.length > 0) await this.#deliver(overlay, events);
 	}
