@@ -300,9 +300,12 @@ export const listRowGroups = (
 		[{files}, rows],
 		[{files: 1, hasOwnDisks: true}, [DISK_ROW]],
 		[{files: 1, clients}, [createNewFilesRow(newFiles), createDeployedRow(files), createMirroredRow(files)]],
-		[{files: 1, clients}, [createLargeDeploymentRow(manyFiles), createRestartRow(manyFiles)]],
+		[{files: 1, clients}, [createLargeDeploymentRow(manyFiles)]],
 		[{files: 1}, HOOK_ROWS],
 		[{files: treeFiles, fillsBricks: true}, [createChangedFilesRow(treeFiles)]],
-		[{files: manyFiles, fillsBricks: true}, [createLightRow('light-many', manyFiles)]],
+		[
+			{files: manyFiles, fillsBricks: true},
+			[createLightRow('light-many', manyFiles), createRestartRow(manyFiles)],
+		],
 	];
 };

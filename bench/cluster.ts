@@ -72,7 +72,7 @@ const USAGE = `Usage: npm run bench -- [OPTION]…
   --many-files N    for apply-many, light-many and restart (default: 20000)
   --new-files N     for apply-new (default: 400)
   --tree-files N    for apply-changed (default: 5000)
-  --clients N       nodes besides the three servers, for the rows from apply-new to restart (default: 1)
+  --clients N       nodes besides the three servers, for the rows from apply-new to apply-many (default: 1)
   --grep-seconds N  repeat or interrupt grep to take this long; 0 runs it once (default: 2)
   --kinds           print the requests per file by kind
   --write           write the table to docs/reference/BENCHMARKS.md, unless a sample fails

@@ -1,8 +1,8 @@
 /** The rows that compare `hfs_config apply` and `restore` with `cp` and `rsync`. */
 import {randomBytes} from 'node:crypto';
-import {existsSync, mkdirSync, writeFileSync} from 'node:fs';
+import {mkdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
-import {createTree, measureLongestWrite} from '../native-tests/support/clients/workloads.ts';
+import {measureLongestWrite} from '../native-tests/support/clients/workloads.ts';
 import {fetchReadCounts} from '../native-tests/support/cluster/read-sources.ts';
 import {type Host} from '../native-tests/support/lab/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
@@ -140,18 +140,10 @@ const waitForMany = async (hosts: readonly Host[], files: number): Promise<unkno
 		}),
 	);
 
-/** Returns the row that restarts a node. It reuses the files of `createLargeDeploymentRow`, which take minutes to create. */
+/** Returns the row that restarts a server, whose tree has the given number of files. */
 export const createRestartRow = (files: number): ClusterRow => ({
 	name: 'restart',
 	title: `${files.toLocaleString('en')} files, first read from the mirror after a restart`,
-	async prepare(contender) {
-		const store = await contender.open();
-		if (!store.target.startsWith('/')) return createTree(store, files);
-		if (contender.hfsConfig === undefined || existsSync(findSource(contender, 'many'))) return;
-		writeFiles(findSource(contender, 'many'), files, files);
-		await applyMany(contender, store.target);
-		await waitForMany(store.hosts, files);
-	},
 	sample: async (_, contender) => ({values: {ms: await contender.restart?.()}}),
 });
 
