@@ -25,7 +25,7 @@ export class EditWatcher {
 	readonly #options: EditWatcherOptions;
 	readonly #watchers = new Map<BytePath, FSWatcher>();
 	readonly #suspects = new Set<BytePath>();
-	readonly #scanSoon: () => void;
+	readonly #scanSoon: ReturnType<typeof mergeCalls>;
 
 	constructor(options: EditWatcherOptions) {
 		const {tasks, tree} = (this.#options = options);
@@ -45,6 +45,7 @@ export class EditWatcher {
 
 	/** Call after stopping the tasks. */
 	close(): void {
+		this.#scanSoon[Symbol.dispose]();
 		for (const watcher of this.#watchers.values()) watcher.close();
 	}
 

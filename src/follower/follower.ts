@@ -259,7 +259,7 @@ export class Follower {
 		const unsubscribe = copy.edited.subscribe(() =>
 			cancel.abort(new HekafsError('HEKAFS_CONFLICT', 'the files were changed locally')),
 		);
-		const reportSoon = mergeCalls(tasks.clock, REPORT_DELAY_MS, this.#reports.wake);
+		using reportSoon = mergeCalls(tasks.clock, REPORT_DELAY_MS, this.#reports.wake);
 		const request = {instance: isOnce ? undefined : this.#instance, release: copy.version};
 		const formerRelease = copy.release;
 		async function* readChunks(): AsyncGenerator<Buffer> {

@@ -163,17 +163,19 @@ export const retry = async <T>(
 	}
 };
 
-/** Returns a function that calls `action` after `delayMs`, once for all calls in that time. */
-export const mergeCalls = (clock: Clock, delayMs: number, action: () => void): (() => void) => {
-	let isPending = false;
-	return () => {
-		if (isPending) return;
-		isPending = true;
-		clock.after(delayMs, () => {
-			isPending = false;
+/**
+ * Returns a function that calls `action` after `delayMs`, once for all calls in that time. Disposal cancels a pending call,
+ * whose timer would delay the exit of the process.
+ */
+export const mergeCalls = (clock: Clock, delayMs: number, action: () => void): (() => void) & Disposable => {
+	let cancel: (() => void) | undefined;
+	const call = (): void => {
+		cancel ??= clock.after(delayMs, () => {
+			cancel = undefined;
 			action();
 		});
 	};
+	return Object.assign(call, {[Symbol.dispose]: () => cancel?.()});
 };
 
 /** Returns a function whose concurrent callers share one call of `work`. Each gets a call that starts after its own. */

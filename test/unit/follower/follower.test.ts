@@ -77,7 +77,14 @@ const startFollower = (
 	};
 	replace(credential);
 	const [logged, ending, time] = [[] as string[], new AbortController(), {aheadMs: 0}];
-	const clock = {...systemClock, now: () => systemClock.now() + time.aheadMs};
+	/** The delays of the timers that are running. */
+	const timers = new Map<object, number>();
+	const after = (delayMs: number, action: () => void): (() => void) => {
+		const cancel = systemClock.after(delayMs, () => (timers.delete(cancel), action()));
+		timers.set(cancel, delayMs);
+		return () => (timers.delete(cancel), cancel());
+	};
+	const clock = {...systemClock, after, now: () => systemClock.now() + time.aheadMs};
 	const tasks = new TaskRunner(clock, text => logged.push(text));
 	const copy = new LocalCopy(new LocalTree(directory), tasks);
 	const getClient = (each: Credential): Pick<GrantClient, 'connect'> => ({
@@ -106,7 +113,7 @@ const startFollower = (
 	ended.catch(() => undefined);
 	t.teardown(async () => stop().catch(() => undefined));
 	return {
-		...{scratch, file, replace, time, ended, stop},
+		...{scratch, file, replace, time, timers, ended, stop},
 		read: () => readTree(directory, ['web', 'db']),
 		getInode: () => fs.statSync(`${directory}/web/key`).ino,
 		getStatus: (): {problem?: string} => copy.tree.meta.readJson('status.json')!,
@@ -122,6 +129,12 @@ const startBoth = async (t: ExecutionContext) => {
 };
 
 const ERASED = {code: 'HEKAFS_KEY_REVOKED', message: /were erased/};
+
+test('a follower that has stopped leaves no timer, which would delay its exit', async t => {
+	const {follower} = await startBoth(t);
+	await follower.stop();
+	t.deepEqual([...follower.timers.values()], []);
+});
 
 test('a follower switches to a replaced credential, runs no hook for that, and withdraws its former identity', async t => {
 	const [member, scratch] = [await startMember(t), makeScratch(t)];
