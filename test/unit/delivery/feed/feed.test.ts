@@ -198,6 +198,16 @@ test('a follower has only whole transactions, whenever their steps fall into the
 	await t.notThrowsAsync(fc.assert(property, {seed: 1, numRuns: 25}));
 });
 
+test('the first state of a follower that joins a running feed has the changes whose records are still unread', async t => {
+	const {member, signal} = startMember(t, {web: 'directory 755', 'web/a': 'file 644 old'});
+	await follow(t, member, ['web'], signal).next();
+	fs.writeFileSync(join(member.root, 'web/a'), 'new');
+	member.record('web/a');
+	const {directory, next} = follow(t, member, ['web'], signal);
+	await next();
+	t.is(fs.readFileSync(join(directory, 'web/a'), 'utf8'), 'new');
+});
+
 test('the bytes of a feed do not depend on anything outside its directories', async t => {
 	const readFirst = async (prepare: (member: Member) => void): Promise<Buffer> => {
 		const {member, signal} = startMember(t, {
