@@ -8,7 +8,12 @@ import {requireNoAcls, scanSourceEntries} from '../../deploy/plan/apply-scan.ts'
 import {readExclusions} from '../../deploy/plan/exclusions.ts';
 import {type GrantSession} from '../../grants/client.ts';
 import {type Credential, loadCredential} from '../../grants/credential.ts';
-import {type CommandRequest, type MemberMessage, type MemberRequest} from '../../grants/deployer/protocol.ts';
+import {
+	CHUNK_BYTES,
+	type CommandRequest,
+	type MemberMessage,
+	type MemberRequest,
+} from '../../grants/deployer/protocol.ts';
 import {encodeFile, encodeTree, type HolderEntry} from '../../grants/deployer/source.ts';
 import {isGranted} from '../../grants/grant.ts';
 import {fullPath} from '../../store/tree/scan.ts';
@@ -190,9 +195,16 @@ class RemoteCommand {
 		}
 	}
 
+	/** Joins short lines, because each write costs a round trip between the member's processes. */
 	async #send(lines: AsyncIterable<unknown>): Promise<void> {
-		for await (const line of lines)
-			if (!this.#input.write(`${JSON.stringify(line)}\n`)) await once(this.#input, 'drain', this.#context);
+		let text = '';
+		for await (const line of lines) {
+			text += `${JSON.stringify(line)}\n`;
+			if (text.length < CHUNK_BYTES) continue;
+			if (!this.#input.write(text)) await once(this.#input, 'drain', this.#context);
+			text = '';
+		}
+		this.#input.write(text);
 	}
 }
 
