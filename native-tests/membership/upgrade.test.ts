@@ -69,18 +69,44 @@ const assertUndo = async (t: ExecutionContext, writer: Host, restorer: Host, at:
 	t.is(await sh(restorer, 'hfs_config show app/conf@-1'), `from ${writer.name}\n`);
 };
 
-/** Deploys a file whose hook takes turns. */
-const assertRollout = async (t: ExecutionContext, deployer: Host, hosts: readonly Host[]): Promise<void> => {
-	const hook = `#!/bin/sh\n# hekafs-paths: rollout/*\n# hekafs-parallel: 1\ncp ${ROOT}/rollout/release /run\n`;
-	for (const host of hosts) {
-		await host.shell('printf %s "$1" >/run/hook; install -D /run/hook /etc/hekafs.d/hooks.d/rollout', [hook]);
-		await waitFor(async () => (await sh(host, 'hfs_config plugins')).includes('rollout'), {
-			what: `${host.name} has loaded the hook`,
-		});
-	}
-	await sh(deployer, 'mkdir /run/new; printf 1 >/run/new/release');
+/** Installs a hook that takes turns, and copies the release to `output`. */
+const installHook = async (host: Host, plugins: string, output: string): Promise<void> => {
+	const hook = `#!/bin/sh\n# hekafs-paths: rollout/*\n# hekafs-parallel: 1\ncp "$HEKAFS_ROOT/rollout/release" ${output}\n`;
+	await host.shell('printf %s "$1" >/run/hook; install -D /run/hook "$2/hooks.d/rollout"', [hook, plugins]);
+};
+
+/** Starts a follower of `rollout` with that hook, in `/srv/NAME`. */
+const startFollower = async (host: Host, name: string, build: string): Promise<AsyncDisposable> => {
+	const home = `/srv/${name}`;
+	await installHook(host, home, `${home}/release`);
+	await sh(
+		host,
+		`hfs_config grant create ${name} --read rollout | hfs_config grant redeem --out ${home}/grant`,
+	);
+	const options = ['--grant', `${home}/grant`, '--plugins', home];
+	const follower = await host.spawn([
+		'node',
+		`${build}/dist/bin/hfs-config.js`,
+		'follow',
+		`${home}/tree`,
+		...options,
+	]);
+	await follower.waitForOutput(/following/);
+	return follower;
+};
+
+/** Deploys a release. When the command returns, the hook must have run on all members, and on the followers on h3. */
+const assertRollout = async (
+	t: ExecutionContext,
+	deployer: Host,
+	hosts: readonly Host[],
+	release: string,
+): Promise<void> => {
+	await sh(deployer, `mkdir -p /run/new; printf ${release} >/run/new/release`);
 	await sh(deployer, 'hfs_config apply /run/new rollout --yes --rollback-on-failure');
-	for (const host of hosts) t.is(await host.readFile('/run/release'), '1', host.name);
+	for (const host of hosts) t.is(await host.readFile('/run/release'), release, host.name);
+	for (const name of ['old', 'new'])
+		t.is(await hosts[2]!.readFile(`/srv/${name}/release`), release, `${name} follower`);
 };
 
 /** During the action, two nodes take turns at writing a file, which the other reads just before and just after. */
@@ -100,72 +126,87 @@ const withReadChecks = async (
 	}
 };
 
-soakTest([...LAB, 'gluster'], 'three servers upgrade from 0.6.0 one by one under writers', async t => {
-	const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
-	t.teardown(async () => rm(build, {recursive: true}));
-	await provideOldCommit();
-	await buildOldCommit(build);
-	await using lab = await Lab.up(3, {glusterd: true});
-	const {hosts} = lab;
-	const [h1, h2, h3] = hosts as [Host, Host, Host];
-	await Promise.all(hosts.map(async host => startOldVersion(host, build)));
-	await sh(h1, 'hfs_config serve; hfs_config init');
-	const token = (await sh(h1, 'hfs_config token --nodes 2')).trim();
-	for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
-	await sh(
-		h2,
-		`cd ${ROOT}; mkdir app turns; : >turns/file; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`,
-	);
-	await sh(h3, `rm ${ROOT}/leak`);
+soakTest(
+	[...LAB, 'gluster'],
+	'three servers upgrade from 0.6.0 one by one under writers, with followers of both versions',
+	async t => {
+		const build = await mkdtemp(join(tmpdir(), 'hekafs-old-'));
+		t.teardown(async () => rm(build, {recursive: true}));
+		await provideOldCommit();
+		await buildOldCommit(build);
+		await using lab = await Lab.up(3, {glusterd: true});
+		const {hosts} = lab;
+		const [h1, h2, h3] = hosts as [Host, Host, Host];
+		await Promise.all(hosts.map(async host => startOldVersion(host, build)));
+		await sh(h1, 'hfs_config serve; hfs_config init');
+		const token = (await sh(h1, 'hfs_config token --nodes 2')).trim();
+		for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
+		await sh(
+			h2,
+			`cd ${ROOT}; mkdir app turns rollout; : >turns/file; echo >rollout/release; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`,
+		);
+		await sh(h3, `rm ${ROOT}/leak`);
+		for (const host of hosts) {
+			await installHook(host, '/etc/hekafs.d', '/run/release');
+			await waitFor(async () => (await sh(host, 'hfs_config plugins')).includes('rollout'), {
+				what: `${host.name} has loaded the hook`,
+			});
+		}
+		await using _oldFollower = await startFollower(h3, 'old', build);
+		await using _newFollower = await startFollower(h3, 'new', repositoryPath);
+		await assertRollout(t, h2, hosts, 'old-members');
 
-	await using holder = new Agent(h1.namespaces.enter, ROOT);
-	await holder.run('open', 'held', 'held', 'rw');
-	await holder.run('flock', 'held');
-	await holder.run('pwrite', 'held', 0, 'before ');
+		await using holder = new Agent(h1.namespaces.enter, ROOT);
+		await holder.run('open', 'held', 'held', 'rw');
+		await holder.run('flock', 'held');
+		await holder.run('pwrite', 'held', 0, 'before ');
 
-	// h1 is upgraded first, and h3 last. The read checks write with both versions at every size.
-	const underWriters = async (action: () => Promise<void>): Promise<void> =>
-		checkWritersUndisturbed(t, bySize({small: [h3], full: [h1, h3]}), action);
-	const at = new Date().toISOString();
-	await underWriters(async () => {
-		await withReadChecks(t, [h1, h3], async () => upgrade(t, h1, hosts));
+		// h1 is upgraded first, and h3 last. The read checks write with both versions at every size.
+		const underWriters = async (action: () => Promise<void>): Promise<void> =>
+			checkWritersUndisturbed(t, bySize({small: [h3], full: [h1, h3]}), action);
+		const at = new Date().toISOString();
+		await underWriters(async () => {
+			await withReadChecks(t, [h1, h3], async () => upgrade(t, h1, hosts));
 
-		t.regex(await sh(h1, 'hfs_config purge leak --yes'), /^Erased 1 version/m);
-		await assertUndo(t, h1, h2, at);
-		await assertUndo(t, h3, h1, at);
-		await assertRollout(t, h1, hosts);
+			t.regex(await sh(h1, 'hfs_config purge leak --yes'), /^Erased 1 version/m);
+			await assertUndo(t, h1, h2, at);
+			await assertUndo(t, h3, h1, at);
+			await assertRollout(t, h1, hosts, 'by-new-member');
+			await assertRollout(t, h2, hosts, 'by-old-member');
 
-		// The quorum then has a server of each version (ADR-0100).
-		await sh(h2, 'pid=$(cat /run/hekafs/hekafsd.pid); kill $pid; tail --pid=$pid -f /dev/null');
-		await waitForReason([h1], /^server-down/m);
-		await assertUndo(t, h1, h3, at);
-		await sh(h2, 'hekafsd --daemonize');
-		for (const host of hosts) await waitForSentinel(host, 'healthy', true);
-	});
+			// The quorum then has a server of each version (ADR-0100).
+			await sh(h2, 'pid=$(cat /run/hekafs/hekafsd.pid); kill $pid; tail --pid=$pid -f /dev/null');
+			await waitForReason([h1], /^server-down/m);
+			await assertUndo(t, h1, h3, at);
+			await sh(h2, 'hekafsd --daemonize');
+			for (const host of hosts) await waitForSentinel(host, 'healthy', true);
+		});
 
-	// A continuous writer keeps the mirrors from serving its directory, so the writers pause for these checks.
-	t.deepEqual(await checkReadsAfterWrites({writer: h1, mover: h2, readers: [h3, h1]}), []);
-	await using oldWriter = new Agent(h3.namespaces.enter, ROOT);
-	for (const text of ['one', 'two']) {
-		await readUntilMirrorServes(h1, async () => holder.run('read', 'turns/file'));
-		await oldWriter.run('write', 'turns/file', text);
-		t.is(await holder.run('read', 'turns/file'), text);
-	}
-	await readUntilMirrorServes(h1, async () => t.is(await holder.run('read', 'turns/file'), 'two'));
+		// A continuous writer keeps the mirrors from serving its directory, so the writers pause for these checks.
+		t.deepEqual(await checkReadsAfterWrites({writer: h1, mover: h2, readers: [h3, h1]}), []);
+		await using oldWriter = new Agent(h3.namespaces.enter, ROOT);
+		for (const text of ['one', 'two']) {
+			await readUntilMirrorServes(h1, async () => holder.run('read', 'turns/file'));
+			await oldWriter.run('write', 'turns/file', text);
+			t.is(await holder.run('read', 'turns/file'), text);
+		}
+		await readUntilMirrorServes(h1, async () => t.is(await holder.run('read', 'turns/file'), 'two'));
 
-	await underWriters(async () => {
-		for (const host of [h2, h3]) await withReadChecks(t, [h2, h3], async () => upgrade(t, host, hosts));
-		await assertUndo(t, h2, h3, at);
-	});
+		await underWriters(async () => {
+			for (const host of [h2, h3]) await withReadChecks(t, [h2, h3], async () => upgrade(t, host, hosts));
+			await assertUndo(t, h2, h3, at);
+			await assertRollout(t, h1, hosts, 'new-members');
+		});
 
-	t.like(await h2.exec(['flock', '-n', `${ROOT}/held`, 'true']), {exitCode: 1});
-	await holder.run('pwrite', 'held', 'before '.length, 'after');
-	await holder.run('close', 'held');
-	t.regex(await sh(h1, 'hfs_config history held --json'), /"size":12\b/);
-	t.is(await h3.readFile(`${ROOT}/held`), 'before after');
-	for (const host of hosts) t.is(await host.shell('grep -rlsF TOPSECRET /var/lib/hekafs || true'), '');
-	await waitFor(async () => new Set(await Promise.all(hosts.map(listBrickContent))).size === 1, {
-		what: 'the bricks are identical',
-		intervalMs: 500,
-	});
-});
+		t.like(await h2.exec(['flock', '-n', `${ROOT}/held`, 'true']), {exitCode: 1});
+		await holder.run('pwrite', 'held', 'before '.length, 'after');
+		await holder.run('close', 'held');
+		t.regex(await sh(h1, 'hfs_config history held --json'), /"size":12\b/);
+		t.is(await h3.readFile(`${ROOT}/held`), 'before after');
+		for (const host of hosts) t.is(await host.shell('grep -rlsF TOPSECRET /var/lib/hekafs || true'), '');
+		await waitFor(async () => new Set(await Promise.all(hosts.map(listBrickContent))).size === 1, {
+			what: 'the bricks are identical',
+			intervalMs: 500,
+		});
+	},
+);
