@@ -126,6 +126,8 @@ export class FeedReader {
 	readonly #directories: readonly BytePath[];
 	readonly #ancestors: ReadonlySet<BytePath>;
 	#root = CLOSED;
+	/** Counts the entries that have become another version. */
+	#changes = 0;
 	readonly #mountpoint: BytePath;
 	readonly #findShared: (path: BytePath) => Iterable<FeedEntry | undefined>;
 
@@ -154,16 +156,16 @@ export class FeedReader {
 	 */
 	async update(tree: TreeAccess, paths: ReadonlyMap<BytePath, boolean>): Promise<boolean> {
 		const {entries} = this;
-		const [before, rootBefore] = [new Map(entries), JSON.stringify(this.#root)];
+		const [changesBefore, rootBefore] = [this.#changes, JSON.stringify(this.#root)];
 		/** The directories that were listed, and the paths that are known to be current. */
 		const [listed, visited] = [new Set<BytePath>(), new Set<BytePath>()];
+		let mayHaveOrphans = false;
 		const visit = async (path: BytePath, file: Listed, isDeep: boolean): Promise<void> => {
-			const entry = await this.#readSurely(tree, path, file);
-			const isSameInode = entry?.ino === entries.get(path)?.ino;
+			const [entry, former] = [await this.#readSurely(tree, path, file), entries.get(path)];
 			visited.add(path);
-			if (entry === undefined) entries.delete(path);
-			else entries.set(path, entry);
-			if (entry?.isDirectory !== true || (isSameInode && !isDeep)) return;
+			this.#put(path, entry);
+			mayHaveOrphans ||= former?.isDirectory === true;
+			if (entry?.isDirectory !== true || (entry.ino === former?.ino && !isDeep)) return;
 			for (const [name, child] of (await tree.list(path))?.entries ?? [])
 				await visit(joinPath(path, name), child, true);
 			listed.add(path);
@@ -177,31 +179,35 @@ export class FeedReader {
 			await this.#readAncestors(tree);
 		} finally {
 			// A directory precedes its entries in the map.
-			for (const path of entries.keys()) {
+			for (const path of mayHaveOrphans ? entries.keys() : []) {
 				const parent = getParentPath(path);
 				const isOrphan = parent !== '' && entries.get(parent)?.isDirectory !== true;
-				if (isOrphan || (listed.has(parent) && !visited.has(path))) entries.delete(path);
+				if (isOrphan || (listed.has(parent) && !visited.has(path))) this.#put(path, undefined);
 			}
 		}
-		const isSame = (path: BytePath): boolean =>
-			before.get(path)?.stamp === entries.get(path)?.stamp &&
-			before.get(path)?.digest === entries.get(path)?.digest;
-		const isSameRoot = JSON.stringify(this.#root) === rootBefore;
-		return before.size !== entries.size || !isSameRoot || ![...visited, ...this.#ancestors].every(isSame);
+		return this.#changes !== changesBefore || JSON.stringify(this.#root) !== rootBefore;
 	}
 
 	/** Returns the entries as followers get them. */
-	listPublished(): ReadonlyMap<BytePath, FeedEntry> {
-		const published = new Map(this.entries);
-		for (const [path, entry] of this.entries)
-			if (!path.includes('/'))
-				published.set(path, {...entry, ...encodeDirectory(path, restrictByRoot(entry.access!, this.#root))});
-		return published;
+	listPublished(): Array<readonly [BytePath, FeedEntry]> {
+		return Array.from(this.entries, ([path, entry]) => [
+			path,
+			path.includes('/')
+				? entry
+				: {...entry, ...encodeDirectory(path, restrictByRoot(entry.access!, this.#root))},
+		]);
+	}
+
+	#put(path: BytePath, entry: FeedEntry | undefined): void {
+		const former = this.entries.get(path);
+		if (former?.stamp !== entry?.stamp || former?.digest !== entry?.digest) this.#changes++;
+		if (entry === undefined) this.entries.delete(path);
+		else this.entries.set(path, entry);
 	}
 
 	async #readAncestors(tree: TreeAccess): Promise<void> {
 		for (const path of this.#ancestors)
-			this.entries.set(
+			this.#put(
 				path,
 				(await this.#readSurely(tree, path, await lookUp(tree, path))) ?? describeAncestor(path),
 			);
@@ -284,9 +290,9 @@ export class FeedState {
 	readonly #entries: ReadonlyArray<readonly [BytePath, FeedEntry]>;
 	readonly #batches = new Map<FeedManifest | undefined, WeakRef<readonly Buffer[]>>();
 
-	constructor(entries: ReadonlyMap<BytePath, FeedEntry>) {
+	constructor(entries: ReadonlyArray<readonly [BytePath, FeedEntry]>) {
 		// The order of reading would reveal more than the state.
-		this.#entries = [...entries].sort(([a], [b]) => (a < b ? -1 : 1));
+		this.#entries = entries.toSorted((a, b) => (a[0] < b[0] ? -1 : 1));
 		this.manifest = new Map(this.#entries.map(([path, {version}]) => [path, version]));
 		this.release = digestTexts(this.#entries.map(([, {digest}]) => digest));
 		this.version = digestTexts([...this.manifest.values()]);
