@@ -10,6 +10,7 @@ import {
 	waitForCompleteMirror,
 	waitForSentinel,
 } from '../support/cluster/cluster.ts';
+import {listAnnouncements} from '../support/cluster/read-sources.ts';
 import {cutPower, mountExt4Disk} from '../support/faults/loop-disk.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
 import {type Host} from '../support/lab/lab-host.ts';
@@ -161,6 +162,10 @@ soakTest([...LAB, 'gluster'], 'a node that has missed a commit shows one release
 	const [server, client] = [cluster.host(1), cluster.host(2)];
 	await client.shell(`mkdir ${ROOT}/app; cd ${ROOT}/app; echo old | tee a b c same`);
 	await waitForCompleteMirror(client);
+	// A commit refuses to pass a writer that is announced and does not respond.
+	await waitFor(async () => (await listAnnouncements(server)).length === 0, {
+		what: 'the client has withdrawn its announcement',
+	});
 	await server.shell('mkdir /run/app; cd /run/app; echo new | tee a b c; echo old >same');
 	const mount = client.processes('--process-name fuse')[0]!.pid;
 	// Only the main thread reads the journals.
