@@ -71,7 +71,7 @@ const assertUndo = async (t: ExecutionContext, writer: Host, restorer: Host, at:
 
 /** Installs a hook that takes turns, and copies the release to `output`. */
 const installHook = async (host: Host, plugins: string, output: string): Promise<void> => {
-	const hook = `#!/bin/sh\n# hekafs-paths: rollout/*\n# hekafs-parallel: 1\ncp "$HEKAFS_ROOT/rollout/release" ${output}\n`;
+	const hook = `#!/bin/sh\n# hekafs-paths: rollout/*/release\n# hekafs-parallel: 1\ncat "$HEKAFS_ROOT"/rollout/*/release >${output}\n`;
 	await host.shell('printf %s "$1" >/run/hook; install -D /run/hook "$2/hooks.d/rollout"', [hook, plugins]);
 };
 
@@ -95,15 +95,21 @@ const startFollower = async (host: Host, name: string, build: string): Promise<A
 	return follower;
 };
 
-/** Deploys a release. When the command returns, the hook must have run on all members, and on the followers on h3. */
+/**
+ * Deploys a release in a new directory, whose packed record a member of 0.6.0 could not read. When the command returns, the
+ * hook must have run on all members, and on the followers on h3.
+ */
 const assertRollout = async (
 	t: ExecutionContext,
 	deployer: Host,
 	hosts: readonly Host[],
 	release: string,
 ): Promise<void> => {
-	await sh(deployer, `mkdir -p /run/new; printf ${release} >/run/new/release`);
-	await sh(deployer, 'hfs_config apply /run/new rollout --yes --rollback-on-failure');
+	await sh(
+		deployer,
+		`rm -rf /run/new; mkdir -p /run/new/${release}; printf ${release} >/run/new/${release}/release`,
+	);
+	await sh(deployer, 'hfs_config apply /run/new rollout --delete --yes --rollback-on-failure');
 	for (const host of hosts) t.is(await host.readFile('/run/release'), release, host.name);
 	for (const name of ['old', 'new'])
 		t.is(await hosts[2]!.readFile(`/srv/${name}/release`), release, `${name} follower`);
@@ -143,7 +149,7 @@ soakTest(
 		for (const host of [h2, h3]) await sh(host, `hfs_config join ${token}; hfs_config serve`);
 		await sh(
 			h2,
-			`cd ${ROOT}; mkdir app turns rollout; : >turns/file; echo >rollout/release; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`,
+			`cd ${ROOT}; mkdir -p app turns rollout/0; : >turns/file; echo >rollout/0/release; echo original >app/conf; : >held; yes TOPSECRET | head -500 >leak`,
 		);
 		await sh(h3, `rm ${ROOT}/leak`);
 		for (const host of hosts) {
