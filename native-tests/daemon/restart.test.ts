@@ -1,15 +1,16 @@
 /** A new hekafsd takes over everything that clients have open, after `hfs_config reload` and after kill -9. */
-import {mkdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
+import {mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, truncateSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import type {ExecutionContext} from 'ava';
+import {execa} from 'execa';
 import {hasExited, identifyProcess} from '../../src/system/posix/process-status.ts';
 import {LocalDaemon, type DaemonProcess} from '../support/daemon/local-daemon.ts';
 import {copyBuild, prependCode} from '../support/daemon/other-build.ts';
 import {PluginFolder} from '../support/daemon/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type PythonClient, startPython, KILL_TOLERANT_ENV} from '../support/clients/python.ts';
-import {soakTest} from '../support/requirements.ts';
+import {nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -304,3 +305,20 @@ soakTest(
 		t.is(contender.output(), 'tries\nrefused True\n', running.output());
 	},
 );
+
+nativeTest(['root', 'fuse'], 'a reload ends while hekafsd reads a plugin in its own mount', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	const running = await daemon.start(folder.flags);
+	const [stored, mounted] = [path.join(daemon.backing, 'check'), path.join(daemon.mountpoint, 'check')];
+	writeFileSync(stored, '#!/bin/sh\n# hekafs-paths: *.json\nexit 0\n', {mode: 0o755});
+	// Hashing it outlasts the reload.
+	truncateSync(stored, 2 ** 33);
+	symlinkSync(mounted, path.join(folder.directory, 'check'));
+	const listFiles = async () => execa('ls', ['-l', `/proc/${running.child.pid!}/fd`], {reject: false});
+	await waitFor(async () => (await listFiles()).stdout.includes(mounted), {
+		what: 'hekafsd has opened the plugin',
+	});
+	rmSync(path.join(folder.directory, 'check'));
+	t.is((await daemon.hfs('reload')).exitCode, 0, running.output());
+});

@@ -51,6 +51,7 @@ import {withReplay} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 import {withFollowedDirectories} from './stages/follow-directories.ts';
 import {withHold} from './stages/hold-changes.ts';
+import {withOwnOpens} from './stages/own-opens.ts';
 import {withKeptPages} from './stages/keep-pages.ts';
 import {withExclusiveWalIndex} from './stages/wal-index.ts';
 import {withRecentFiles} from './stages/remember-files.ts';
@@ -123,6 +124,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const stages: readonly Stage[] = [
 		// Reserve the last handles and locks for root.
 		next => withHandleLimits(next, handles),
+		// A reload must not wait for this process's own files.
+		next => withOwnOpens(next),
 		// Delay path lookups while a transaction commits.
 		next => withBarriers(next, ctx, tables.leases.barriers),
 		// Keep moved and removed files readable for the clients that still refer to them.

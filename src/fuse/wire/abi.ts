@@ -106,6 +106,7 @@ export const FATTR = {
 export const FOPEN = {
 	DIRECT_IO: 1 << 0,
 	KEEP_CACHE: 1 << 1,
+	NOFLUSH: 1 << 5,
 } as const;
 
 export const FUSE_GETATTR_FH = 1 << 0;
