@@ -44,7 +44,8 @@ const startMember = async (t: ExecutionContext) => {
 	};
 };
 
-const DISTANT = {delayMs: 50, bytesPerSecond: Infinity};
+/** The delay must limit the rate, rather than the CPU of a busy machine. */
+const DISTANT = {delayMs: 100, bytesPerSecond: Infinity};
 
 for (const [name, transfer] of Object.entries(TRANSFERS)) {
 	test(`a distant ${name} has many default windows in flight, but a bounded number`, async t => {
