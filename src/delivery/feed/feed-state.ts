@@ -159,12 +159,13 @@ export class FeedReader {
 		const [changesBefore, rootBefore] = [this.#changes, JSON.stringify(this.#root)];
 		/** The directories that were listed, and the paths that are known to be current. */
 		const [listed, visited] = [new Set<BytePath>(), new Set<BytePath>()];
-		let mayHaveOrphans = false;
+		/** Only entries below these can have gone. */
+		const formerDirectories: BytePath[] = [];
 		const visit = async (path: BytePath, file: Listed, isDeep: boolean): Promise<void> => {
 			const [entry, former] = [await this.#readSurely(tree, path, file), entries.get(path)];
 			visited.add(path);
 			this.#put(path, entry);
-			mayHaveOrphans ||= former?.isDirectory === true;
+			if (former?.isDirectory === true) formerDirectories.push(path);
 			if (entry?.isDirectory !== true || (entry.ino === former?.ino && !isDeep)) return;
 			for (const [name, child] of (await tree.list(path))?.entries ?? [])
 				await visit(joinPath(path, name), child, true);
@@ -179,7 +180,7 @@ export class FeedReader {
 			await this.#readAncestors(tree);
 		} finally {
 			// A directory precedes its entries in the map.
-			for (const path of mayHaveOrphans ? entries.keys() : []) {
+			for (const path of formerDirectories.length > 0 ? entries.keys() : []) {
 				const parent = getParentPath(path);
 				const isOrphan = parent !== '' && entries.get(parent)?.isDirectory !== true;
 				if (isOrphan || (listed.has(parent) && !visited.has(path))) this.#put(path, undefined);

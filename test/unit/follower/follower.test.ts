@@ -80,9 +80,15 @@ const startFollower = (
 	/** The delays of the timers that are running. */
 	const timers = new Map<object, number>();
 	const after = (delayMs: number, action: () => void): (() => void) => {
-		const cancel = systemClock.after(delayMs, () => (timers.delete(cancel), action()));
+		const cancel = systemClock.after(delayMs, () => {
+			timers.delete(cancel);
+			action();
+		});
 		timers.set(cancel, delayMs);
-		return () => (timers.delete(cancel), cancel());
+		return () => {
+			timers.delete(cancel);
+			cancel();
+		};
 	};
 	const clock = {...systemClock, after, now: () => systemClock.now() + time.aheadMs};
 	const tasks = new TaskRunner(clock, text => logged.push(text));
