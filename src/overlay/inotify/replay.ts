@@ -336,11 +336,13 @@ export class InotifyReplay {
 		await this.#queueReceived();
 		// The known watchers need not wait for a scan, which takes longer the more files are open on the machine.
 		if (this.isWatched) await this.#deliverWatched(overlay);
+		// A failed batch gets its only retry in the next tick.
+		const hasFailed = this.isWatched && this.#isRetry;
 		await this.#scanIfDue(overlay);
 		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
 		if (this.#missingSinceMs !== undefined && (isFollowing || !this.isWatched))
 			await this.#queueMissedEvents(overlay, this.#missingSinceMs);
-		await this.#deliverWatched(overlay);
+		if (!hasFailed) await this.#deliverWatched(overlay);
 	}
 
 	async #deliverWatched(overlay: ReplayOverlay): Promise<void> {
