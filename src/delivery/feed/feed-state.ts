@@ -159,7 +159,7 @@ export class FeedReader {
 		const [changesBefore, rootBefore] = [this.#changes, JSON.stringify(this.#root)];
 		/** The directories that were listed, and the paths that are known to be current. */
 		const [listed, visited] = [new Set<BytePath>(), new Set<BytePath>()];
-		/** Only entries below these can have gone. */
+		/** The visited paths that were directories. Without any, no other entry can have been removed. */
 		const formerDirectories: BytePath[] = [];
 		const visit = async (path: BytePath, file: Listed, isDeep: boolean): Promise<void> => {
 			const [entry, former] = [await this.#readSurely(tree, path, file), entries.get(path)];

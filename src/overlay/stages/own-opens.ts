@@ -1,7 +1,7 @@
 /**
  * Lets hekafsd close its own files on the mount without a request (FOPEN_NOFLUSH, Linux 5.16). It reads plugins there if
- * they are links into the tree. execve(2) and an exit close such a file while nothing serves the mount, and would wait
- * for the reply to FLUSH for ever.
+ * they are links into the tree. execve(2) and an exit close such a file while nothing serves the mount, and would block
+ * indefinitely on the reply to FLUSH.
  */
 import {type FilesystemOps} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';

@@ -5,5 +5,5 @@ const tgkill = bind<(pid: number, threadId: number, signal: number) => number>(
 	'int tgkill(int tgid, int tid, int sig)',
 );
 
-/** Whether a thread belongs to this process. Signal 0 only checks that, and costs less than a look at /proc. */
+/** Whether a thread belongs to this process. Signal 0 only checks that, and is cheaper than reading /proc. */
 export const isOwnThread = (threadId: number): boolean => tgkill(process.pid, threadId, 0) === 0;
