@@ -8,21 +8,20 @@ import {formatSummary} from './summary.ts';
 /** A fixed seed, so that a new failure points to a code change. */
 const SEED = 13;
 /**
- * The small run ends as soon as each of its faults has taken effect. repair/scrub.test.ts covers damaged replicas at
- * every size, cluster/lost-calls.test.ts stalled brick threads, and cluster/differential.test.ts a partial partition.
+ * The small run ends as soon as each of its faults has taken effect. CI covers damaged replicas in repair/scrub.test.ts,
+ * killed bricks in cluster/lost-server.test.ts, stalled disks in cluster/bad-disk.test.ts, stalled brick threads in
+ * cluster/lost-calls.test.ts, and a partial partition in cluster/cut-link.test.ts.
  */
 const SIZE = bySize({
 	small: {
 		durationMs: 0,
 		files: 0,
 		faults: [
-			'kill -9 of the brick',
 			'SIGSTOP of the mount',
 			'kill -9 of an announced writer',
 			'SIGSTOP of a lease holder',
 			'network partition',
 			'power cut',
-			'stalled disk',
 		],
 	},
 	full: {durationMs: 600_000, faults: Object.keys(FAULTS)},

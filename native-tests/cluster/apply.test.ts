@@ -30,7 +30,7 @@ const applyRelease = async (host: Host, number: number): Promise<string> => {
 	return listing;
 };
 
-nativeTest([...NEEDS, 'attr'], 'apply and restore ignore the attributes that the mount refuses', async t => {
+soakTest([...NEEDS, 'attr'], 'apply and restore ignore the attributes that the mount refuses', async t => {
 	const h1 = (await threeServers(t)).host(1);
 	await h1.shell(`mkdir -p /srv/labelled/labelled && cd /srv/labelled && echo 1 >labelled/f
 		setfattr -n security.selinux -v unconfined_u:object_r:etc_t:s0 labelled labelled/f
@@ -172,7 +172,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a node rejects plain writes for whose paths only other members have a validator',
 	async t => {
@@ -578,7 +578,7 @@ for _ in range(200000): os.path.lexists(path)`;
 const REPLACEMENTS = {file: 'echo $i >new', ...bySize({small: {}, full: {symlink: 'ln -s $i new'}})};
 
 for (const [kind, create] of Object.entries(REPLACEMENTS))
-	nativeTest(
+	soakTest(
 		NEEDS,
 		`a ${kind} that was replaced during a lookup has its own times, and causes no conflict`,
 		async t => {

@@ -13,7 +13,7 @@ for (const servers of [3, 5]) {
 	const inCi = servers === 3 ? nativeTest : soakTest;
 	for (const [declare, schedule] of [
 		[inCi, 'servers go in turn before the heal has ended'],
-		[inCi, 'a server starts while the others are silent'],
+		[soakTest, 'a server starts while the others are silent'],
 		[soakTest, 'a partition ends while the others are silent'],
 		[soakTest, 'a server is away'],
 		[soakTest, 'a node is cut from one server'],

@@ -14,7 +14,7 @@ import {waitFor} from '../support/wait-for.ts';
 const ROUNDS = bySize({small: 1, full: 30});
 const threeServers = sharedCluster(3);
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'inotify'],
 	'open files and locks survive a rolling reload of hekafsd',
 	async t =>

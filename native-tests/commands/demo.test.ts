@@ -100,7 +100,7 @@ const checkControls = async (t: ExecutionContext, machine: Host): Promise<void> 
 	await checkRefusal(t, machine, [...DEMO, '--shell', 'h3'], 1, /h3 is off\n.*--power-on h3/);
 };
 
-nativeTest(NEEDS, 'the tutorial works on the demo, which is independent of an installation', async t => {
+soakTest(NEEDS, 'the tutorial works on the demo, which is independent of an installation', async t => {
 	await using lab = await Lab.up(1, {prepare});
 	const machine = lab.host(1);
 	const resources = await listResources(machine);

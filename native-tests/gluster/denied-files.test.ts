@@ -17,7 +17,7 @@ import {run, start} from '../support/child.ts';
 import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster/gluster-lab.ts';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay/overlay-under-test.ts';
 import {repositoryPath} from '../support/programs.ts';
-import {nativeTest} from '../support/requirements.ts';
+import {soakTest} from '../support/requirements.ts';
 import {lockHolderVolfile, shdVolfile} from '../support/gluster/volfiles.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -65,7 +65,7 @@ const provokeSpuriousEnoent = async (
 	return {[Symbol.asyncDispose]: end};
 };
 
-nativeTest(
+soakTest(
 	['root', 'fuse', 'gluster'],
 	'a spurious ENOENT does not lead to creating the file a second time',
 	async t => {
@@ -133,7 +133,7 @@ const WRITE_WAIT_MS = 20_000;
 const createFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>
 	overlay.ok(`for call in ${calls.join(' ')}; do echo kept >$B/$call/f; done`);
 
-nativeTest(
+soakTest(
 	['root', 'fuse', 'gluster'],
 	'a spurious ENOENT becomes ENOTCONN for clients, and the file is neither duplicated nor dropped from the mirror',
 	async t => {

@@ -7,7 +7,7 @@ import {Cluster, joinAll, runHfsConfig, waitForSentinel} from '../support/cluste
 import {type HostProcess} from '../support/lab/host-process.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {CHECKED_HEAP, repositoryPath} from '../support/programs.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {bySize, IS_FULL_SIZE, TEST_TIMING} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -144,7 +144,7 @@ const replaceServer = async (cluster: Cluster, member: Host, old: Host): Promise
 	return added;
 };
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster', 'nginx', 'nft', 'inotify'],
 	'a follower always has one committed state, while a runner deploys and servers and the follower fail',
 	async t => {

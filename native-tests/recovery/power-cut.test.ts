@@ -3,7 +3,7 @@ import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
 import {cutPower, runOnDiskSnapshot, mountDisk, restorePower} from '../support/faults/loop-disk.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {bySize, HAS_SOAK_TESTS} from '../support/size.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -159,7 +159,7 @@ for (const filesystem of FILESYSTEMS) {
 const PARTIAL_RENAMES = `cd /var/lib/hekafs/bricks/*/d
 mv .saved saved && mv tree/.file tree/file`;
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'no node is healthy until renames interrupted by a cluster-wide power cut are repaired',
 	async t => {

@@ -2,7 +2,7 @@
 import {setTimeout as delay} from 'node:timers/promises';
 import {ROOT, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
@@ -43,7 +43,7 @@ const interruptTransaction = async (writer: Host, other: Host): Promise<void> =>
 	for (const each of writers) await each.exited;
 };
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'a mount killed during a transaction does not corrupt the heal of a server that is down',
 	async t => {

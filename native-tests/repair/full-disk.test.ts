@@ -7,7 +7,7 @@ import {ROOT, fetchStatus, waitForSentinel, waitForReason} from '../support/clus
 import {type Host} from '../support/lab/lab-host.ts';
 import {fillDisk, freeDiskSpace, mountExt4Disk, useUpInodes} from '../support/faults/loop-disk.ts';
 import {waitForReasonLine} from '../support/cluster/recovery.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
@@ -34,7 +34,7 @@ signal.sigwait([signal.SIGUSR1])
 while list_part(): pass
 print(len(names), len(set(names)))`;
 
-nativeTest(NEEDS, 'a server without inodes stops its brick, and a listing continues on another', async t => {
+soakTest(NEEDS, 'a server without inodes stops its brick, and a listing continues on another', async t => {
 	const cluster = await threeServers(t);
 	const h3 = cluster.host(3);
 	// A server lists its own brick, and not its mirror while it is writing. Each disk has its own order and offsets.
@@ -92,7 +92,7 @@ nativeTest(
 const readNumbers = async (host: Host, script: string): Promise<number[]> =>
 	((await host.shell(`cd ${ROOT}/filled && ${script}`)).match(/\d+/g) ?? []).map(Number);
 
-nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
+soakTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await h1.shell(`rm -rf ${ROOT}/filled && mkdir ${ROOT}/filled && cd ${ROOT}/filled && touch $(seq 40)`);

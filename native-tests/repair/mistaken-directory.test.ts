@@ -5,7 +5,7 @@
 import {randomUUID} from 'node:crypto';
 import {REPLICATE_META} from '../../src/gluster/client-mount.ts';
 import {Cluster, ROOT} from '../support/cluster/cluster.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 /** The argument of `glusterfs.gfid.newfile` (gfid-access.c): owner, group, gfid, type, name, mode, umask. */
@@ -28,7 +28,7 @@ rm .glusterfs/link $handle
 attach $all; until test "$(grep -c 'child_up.* = 1' /run/by-gfid/${REPLICATE_META})" = 2; do sleep 0.05; done
 python3 -c "$3" $1 $2; umount /run/by-gfid`;
 
-nativeTest([...LAB, 'gluster'], 'restarts a brick that mistakes a directory for a symbolic link', async t => {
+soakTest([...LAB, 'gluster'], 'restarts a brick that mistakes a directory for a symbolic link', async t => {
 	await using cluster = await Cluster.startServing(2);
 	// With two servers, quorum needs the first one. Nothing is written without it, so no heal is pending.
 	for (const mistaken of [cluster.host(2), cluster.host(1)]) {

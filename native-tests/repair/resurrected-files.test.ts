@@ -28,32 +28,28 @@ const addStaleName = async (hosts: readonly Host[], file: string, name: string):
 	for (const host of hosts) await host.shell(`cd /var/lib/hekafs/bricks/*/d && ln ${file} ${name}`);
 };
 
-nativeTest(
-	NEEDS,
-	'retains a former name that another node has linked again, but no removed link',
-	async t => {
-		const cluster = await threeServers(t);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h2.shell(`mkdir ${ROOT}/old && cd ${ROOT}/old && touch f && for n in $(seq 40); do ln f $n; done`);
-		await h3.powerOff();
-		for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
-		// A heal skips some of these removals (GLUSTER.md G42). Neither the recent links by another node nor the later
-		// changes may keep them.
-		await h1.shell(`cd ${ROOT} && rm old/[0-9]* && echo 1 >old/f && mv old links`);
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
-		await h2.shell(`cd ${ROOT}/d && ln b a`);
-		await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
-		const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
-		for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
-		await cluster.boot(h3);
-		for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
-		for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
-		for (const host of [h1, h2, h3])
-			t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
-	},
-);
+soakTest(NEEDS, 'retains a former name that another node has linked again, but no removed link', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h2.shell(`mkdir ${ROOT}/old && cd ${ROOT}/old && touch f && for n in $(seq 40); do ln f $n; done`);
+	await h3.powerOff();
+	for (const host of [h1, h2]) await waitForSentinel(host, 'degraded', true);
+	// A heal skips some of these removals (GLUSTER.md G42). Neither the recent links by another node nor the later
+	// changes may keep them.
+	await h1.shell(`cd ${ROOT} && rm old/[0-9]* && echo 1 >old/f && mv old links`);
+	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo 1 >a && mv a b`);
+	await h2.shell(`cd ${ROOT}/d && ln b a`);
+	await h1.shell(`cd ${ROOT}/d && stat a && echo 2 >>a`);
+	const read = async (host: Host): Promise<string> => host.shell(`cd ${ROOT}/d && stat -c %h a b && cat b`);
+	for (const host of [h1, h2]) t.is(await read(host), '2\n2\n1\n2\n', host.name);
+	await cluster.boot(h3);
+	for (const host of [h1, h2, h3]) await waitForSentinel(host, 'healthy', true);
+	for (const host of [h1, h2, h3]) t.is(await read(host), '2\n2\n1\n2\n', `${host.name} after the heal`);
+	for (const host of [h1, h2, h3])
+		t.is(await host.shell('ls /var/lib/hekafs/bricks/*/links'), 'f\n', host.name);
+});
 
-nativeTest(NEEDS, 'link counts are right once a writer that missed a server is healthy', async t => {
+soakTest(NEEDS, 'link counts are right once a writer that missed a server is healthy', async t => {
 	const cluster = await fourNodes(t);
 	const {hosts} = cluster.lab;
 	const [server, writer] = [cluster.host(3), cluster.host(4)];
@@ -75,7 +71,7 @@ nativeTest(NEEDS, 'link counts are right once a writer that missed a server is h
 	await Promise.all(hosts.map(async host => readUntilMirrorServes(host, async () => check(host))));
 });
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'the names that a heal has skipped are on all bricks once their writer is healthy',
 	async t => {

@@ -1,7 +1,7 @@
 /** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
 import {Cluster, runHfsConfig, ROOT, fetchStatus} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest, soakTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {bySize, HAS_SOAK_TESTS, HEAL_WAIT} from '../support/size.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
@@ -30,7 +30,7 @@ const fetchRollbackStamp = async (server: Host, observer: Host): Promise<number>
 	return clocks?.find(clock => clock.server === node.uuid)?.at ?? 0;
 };
 
-nativeTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', async t => {
+soakTest(NEEDS, 'a rolled-back server is rebuilt without resurrecting files', async t => {
 	const count = bySize({small: 2, full: 3});
 	await using cluster = await Cluster.startServing(count, count, {env: HEAL_WAIT});
 	const {hosts} = cluster.lab;

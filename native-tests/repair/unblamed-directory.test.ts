@@ -1,7 +1,7 @@
 /** The self-heal daemon never completes a heal if a directory has lost its blame or its changed names (GLUSTER.md G15, G54). */
 import {fetchStatus, waitForSentinel} from '../support/cluster/cluster.ts';
 import {type Host} from '../support/lab/lab-host.ts';
-import {LAB, nativeTest} from '../support/requirements.ts';
+import {LAB, soakTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 
@@ -21,7 +21,7 @@ const restartBrick = async (host: Host): Promise<void> => {
 	await waitFor(() => (findPid() ?? before) !== before, {what: `the brick of ${host.name} has restarted`});
 };
 
-nativeTest(
+soakTest(
 	[...LAB, 'gluster'],
 	'heals missing files on a server that is not blamed for their directory',
 	async t => {
@@ -52,7 +52,7 @@ nativeTest(
 	},
 );
 
-nativeTest([...LAB, 'gluster'], 'heals a directory that has lost its index of changed names', async t => {
+soakTest([...LAB, 'gluster'], 'heals a directory that has lost its index of changed names', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await h1.shell(`cd ${IN_MOUNT} && mkdir unindexed && touch unindexed/old`);

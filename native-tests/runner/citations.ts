@@ -49,7 +49,7 @@ export const NOT_RUN_VERBATIM: Readonly<Record<string, string>> = {
 	'docs/guides/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
 };
 
-/** The sections whose commands only the tests of `soak` execute. */
+/** The sections and documents whose commands only the tests of `soak` execute. */
 export const RUN_IN_SOAK = [
 	'docs/guides/MIGRATING.md, 1. Import the files',
 	'docs/guides/MIGRATING.md, 2. Redirect programs',
@@ -60,13 +60,14 @@ export const RUN_IN_SOAK = [
 	'docs/guides/RECOVERY.md, Recovering from a backup',
 	'docs/guides/TROUBLESHOOTING.md, Damaged replicas',
 	'docs/guides/TROUBLESHOOTING.md, Two filesystems',
+	'docs/tutorial/TOUR.md',
 ];
 
 /**
  * Reports the documented commands that no test has executed, and the exemptions that are no longer needed.
  * @param documents The commands of each document, by its path.
  * @param executed IDs of commands.
- * @param exempt Sections, as `PATH, HEADING`.
+ * @param exempt Sections, as `PATH, HEADING`, and whole documents, as `PATH`.
  */
 export const checkExecutedCommands = (
 	documents: ReadonlyMap<string, readonly DocumentedCommand[]>,
@@ -77,14 +78,14 @@ export const checkExecutedCommands = (
 		commands
 			// A script listing is not a command.
 			.filter(({id, command}) => !executed.has(id) && !command.startsWith('#!'))
-			.map(({heading, command}) => ({section: `${path}, ${heading}`, command})),
+			.map(({heading, command}) => ({path, section: `${path}, ${heading}`, command})),
 	);
 	return [
 		...missed
-			.filter(({section}) => !exempt.includes(section))
+			.filter(({path, section}) => !exempt.includes(section) && !exempt.includes(path))
 			.map(({section, command}) => `${section}: no test executed: ${command.split('\n')[0]!}`),
 		...exempt
-			.filter(name => !missed.some(({section}) => section === name))
+			.filter(name => !missed.some(({path, section}) => section === name || path === name))
 			.map(name => `${name}: it was executed, so remove its exemption in citations.ts`),
 	];
 };

@@ -17,7 +17,15 @@ import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {runWithinCapacity} from './schedule.ts';
 import {isNative, isSoakOnly, listTestFiles, toName} from './test-files.ts';
 import {CRASH_CASES, listJobs, TIERS} from './tiers.ts';
-import {calibrate, computeSlowdown, formatTimes, readTimes, sumTimes, TIMES_FILE} from './times.ts';
+import {
+	calibrate,
+	computeSlowdown,
+	formatTimes,
+	readTimes,
+	SlowdownMeter,
+	sumTimes,
+	TIMES_FILE,
+} from './times.ts';
 
 /** Only ends a job that hangs. A job without load runs at idle priority, and may take three times as long. */
 const JOB_LIMIT_S = bySize({small: 1500, full: 86_400});
@@ -47,6 +55,7 @@ const say = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const calibration = calibrate();
 say(`— this machine: ${calibration}\n— the machine of ${TIMES_FILE}: ${recorded.calibration}`);
+const slowdown = new SlowdownMeter(recorded.table, computeSlowdown(calibration, recorded.calibration));
 
 const interruption = new AbortController();
 const {signal} = interruption;
@@ -75,6 +84,7 @@ const runJobs = async (jobs: readonly Job[]): Promise<JobResult[]> => {
 			if (interruption.signal.aborted) return;
 			saveResult(directory, result);
 			results.push(result);
+			slowdown.add(result.times);
 			say(
 				`${result.failed === 0 ? '✔' : `${result.details}\n✘`} ${job.name} (${describeTimes(sumTimes(result.times))}; ${results.length} of ${jobs.length})`,
 			);
@@ -98,16 +108,24 @@ const checkDocuments = (results: readonly JobResult[]): JobResult[] => {
 			}),
 		),
 	);
-	const checkTable = (path: string, needsNative: boolean): JobResult =>
+	// CI omits the slow tests of workarounds, so it checks only that their files still have the cited titles.
+	const existing = new Map(
+		listTestFiles().map(file => [file, [...(passed.get(file) ?? []), readFileSync(file, 'utf8')]]),
+	);
+	const checkTable = (
+		path: string,
+		titles: ReadonlyMap<string, readonly string[]>,
+		needsNative: boolean,
+	): JobResult =>
 		toCheckResult(
-			`the tests that ${path} cites have passed`,
-			checkCitedTests(readFileSync(path, 'utf8'), passed, needsNative),
+			`the tests that ${path} cites ${titles === passed ? 'have passed' : 'exist'}`,
+			checkCitedTests(readFileSync(path, 'utf8'), titles, needsNative),
 		);
 	const documents = new Map(listDocuments().map(path => [path, readDocumentedCommands(path)]));
 	const executed = new Set(results.flatMap(result => result.executed));
 	return [
-		checkTable('docs/design/INVARIANTS.md', true),
-		checkTable('docs/design/GLUSTER.md', false),
+		checkTable('docs/design/INVARIANTS.md', passed, true),
+		checkTable('docs/design/GLUSTER.md', tier === 'all' ? existing : passed, false),
 		toCheckResult(
 			'every documented command was executed',
 			checkExecutedCommands(documents, executed, [
@@ -156,7 +174,7 @@ const runTier = async (): Promise<JobResult[]> => {
 			ability: limitation?.ability ?? 'cluster',
 			scratch,
 			table: recorded.table,
-			slowdown: computeSlowdown(calibration, recorded.calibration),
+			readSlowdown: () => slowdown.read(),
 		});
 	const jobs = selectJobs(patterns);
 	// A mistyped pattern must not look like tests that passed.

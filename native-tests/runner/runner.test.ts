@@ -15,7 +15,7 @@ import {listEarlierFailures, openResults, saveResult} from './result-store.ts';
 import {type Demand, runWithinCapacity} from './schedule.ts';
 import {isNative, listTestFiles, toName} from './test-files.ts';
 import {listJobs} from './tiers.ts';
-import {calibrate, computeSlowdown, formatTimes, readTimes, TIMES_FILE} from './times.ts';
+import {calibrate, computeSlowdown, formatTimes, readTimes, SlowdownMeter, TIMES_FILE} from './times.ts';
 
 const createDirectory = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-runner-'));
@@ -104,20 +104,25 @@ test('only light jobs overtake a heavy one, and no job overtakes or runs beside 
 	);
 });
 
-test('a cluster reserves more CPUs on a slower machine', t => {
-	const estimateLoad = (slowdown: number): number =>
-		listJobs({
-			tier: 'native',
-			files: ['native-tests/cluster/undo.test.ts'],
-			isWhole: false,
-			directory: '',
-			ability: 'cluster',
-			scratch: '',
-			table: {'cluster/undo': {wall: 100, cpu: 90}},
-			slowdown,
-		})[0]!.load;
-	t.is(estimateLoad(1), 0.9);
-	t.true(estimateLoad(3) > 0.9);
+test('a cluster reserves more CPUs while the machine is slow', t => {
+	const table = {'cluster/undo': {wall: 100, cpu: 90}};
+	const meter = new SlowdownMeter(table, 3);
+	const [job] = listJobs({
+		tier: 'native',
+		files: ['native-tests/cluster/undo.test.ts'],
+		isWhole: false,
+		directory: '',
+		ability: 'cluster',
+		scratch: '',
+		table,
+		readSlowdown: () => meter.read(),
+	});
+	const slowLoad = job!.load;
+	t.true(slowLoad > 0.9);
+	meter.add(table);
+	t.is(job!.load, slowLoad, 'one job does not decide');
+	meter.add(table);
+	t.is(job!.load, 0.9);
 	t.true(computeSlowdown(calibrate(), 'computation 0.001 ms') > 1);
 });
 

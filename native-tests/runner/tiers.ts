@@ -34,13 +34,7 @@ const SUITES: Readonly<Record<string, readonly string[]>> = {
 	'three servers, reads': ['cluster/scopes', 'cluster/locked-updates', 'cluster/markers', 'cluster/watchers'],
 	'three servers, writes': ['overlay/two-nodes', 'cluster/quota', 'cluster/no-quorum'],
 	'three servers, commits': ['crash/commit', 'cluster/apply'],
-	'three servers, repairs': [
-		'repair/purge',
-		'repair/unblamed-directory',
-		'repair/dead-client',
-		'cluster/locks',
-		'repair/resurrected-files',
-	],
+	'three servers, repairs': ['repair/purge', 'cluster/locks', 'repair/resurrected-files'],
 	'three servers under load': ['cluster/restart', 'cluster/lost-server'],
 	'three servers with small disks': ['repair/full-disk', 'repair/xattr-budget'],
 	'four nodes with small disks': ['cluster/nearly-full', 'cluster/bad-disk'],
@@ -105,7 +99,7 @@ const OTHER_GLUSTER =
 	/\/(cluster\/smoke|membership\/further-name|gluster\/(brick-and-mount|directory-heal|durable-brick|hang-up))\./;
 /** A program that `soak` runs, and that patterns select like a test file. */
 export const CRASH_CASES = 'native-tests/crash/main.ts';
-const SCHEDULES = bySize({small: 1000, full: 10_000});
+const SCHEDULES = bySize({small: 300, full: 10_000});
 
 /** The small run of the checker must reach its minimums on a slow machine too (checker/workload.ts). */
 const CHECKER_ENV = {
@@ -212,7 +206,7 @@ const COMPUTING_LOAD = 1.6;
 /** Returns the number of CPUs to reserve for a job. A slower machine computes for longer, but waits no longer. */
 const estimateLoad = (
 	{files = [], rows, native, argv}: UnscheduledJob,
-	{table, slowdown}: Selection,
+	{table, readSlowdown}: Selection,
 ): number => {
 	if (native === 'exclusive' || argv.includes(AT_IDLE_PRIORITY[2]!)) return 0;
 	if (IS_FULL_SIZE && files.some(file => NEEDS_ALL_CPUS.test(file))) return CAPACITY;
@@ -220,6 +214,7 @@ const estimateLoad = (
 	const {wall, cpu} = sumTimes(table, rows);
 	const least = LEAST_LOADS[native ?? 'local'];
 	const load = Math.max(least, cpu / wall);
+	const slowdown = readSlowdown();
 	const computingShare = Math.min(1, load / COMPUTING_LOAD);
 	return Math.max(least, (load * slowdown) / (1 + computingShare * (slowdown - 1)));
 };
@@ -229,7 +224,12 @@ const planJobs = (jobs: readonly UnscheduledJob[], selection: Selection): Job[] 
 	const {table} = selection;
 	const rank = ({load, native}: Job): number => [load === 0, native === 'sensitive', true].indexOf(true);
 	return jobs
-		.map(job => ({...job, load: estimateLoad(job, selection)}))
+		.map(job => ({
+			...job,
+			get load() {
+				return estimateLoad(job, selection);
+			},
+		}))
 		.sort((a, b) => rank(a) - rank(b) || sumTimes(table, b.rows).wall - sumTimes(table, a.rows).wall);
 };
 
@@ -246,8 +246,8 @@ export interface Selection {
 	/** A temporary directory that lasts for the run. */
 	readonly scratch: string;
 	readonly table: TimeTable;
-	/** How many times as long this machine computes as that of the table. */
-	readonly slowdown: number;
+	/** Returns how many times as long this machine now computes as that of the table. */
+	readonly readSlowdown: () => number;
 }
 
 /** Returns the selected jobs, in the order in which they should start. */

@@ -77,3 +77,30 @@ export const computeSlowdown = (own: string, other: string): number => {
 	const [ownMs, otherMs] = [own, other].map(text => Number(/computation (\S+)/.exec(text)?.[1]));
 	return ownMs! / otherMs! || 1;
 };
+
+/** Shorter jobs consist mostly of their start. */
+const LEAST_SAMPLE_CPU_S = 15;
+
+/** Follows the speed of the machine during a run. That of a shared machine changes severalfold within minutes. */
+export class SlowdownMeter {
+	readonly #table: TimeTable;
+	#samples: readonly number[];
+
+	/** @param initial The result of `computeSlowdown`. */
+	constructor(table: TimeTable, initial: number) {
+		this.#table = table;
+		this.#samples = [initial, initial, initial];
+	}
+
+	/** Compares the CPU time of a finished job with the table. */
+	add(times: TimeTable): void {
+		const [took, expected] = [sumTimes(times).cpu, sumTimes(this.#table, Object.keys(times)).cpu];
+		if (took > 0 && expected >= LEAST_SAMPLE_CPU_S)
+			this.#samples = [...this.#samples.slice(1), took / expected];
+	}
+
+	/** Returns the median of the last three samples, so that one outdated row of the table has no effect. */
+	read(): number {
+		return this.#samples.toSorted((a, b) => a - b)[1]!;
+	}
+}

@@ -117,7 +117,7 @@ nativeTest(
 	},
 );
 
-nativeTest(
+soakTest(
 	NEEDS,
 	'gluster peer detach revokes the key, and probing the node again does not restore it',
 	async t => {

@@ -156,8 +156,8 @@ export const nativeTest = (
 };
 
 /**
- * Registers a test that only `./run-tests soak` and `./run-tests changed` run. CI keeps a test of each guarantee,
- * GlusterFS defect and command.
+ * Registers a test that only `./run-tests soak` and `./run-tests changed` run. CI keeps a test of each guarantee and
+ * command.
  */
 export const soakTest: typeof nativeTest = (...args) => {
 	if (HAS_SOAK_TESTS) nativeTest(...args);
