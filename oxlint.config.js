@@ -92,6 +92,7 @@ const HOMES = {
 	ignore: ['store/transaction/exclusions.ts'],
 	koffi: ['system/posix/libc.ts'],
 	leven: ['daemon/settings/config-sources.ts', 'deploy/plugins/header.ts'],
+	liquidjs: ['delivery/render/template.ts'],
 	'lru-cache': [
 		'delivery',
 		'cluster/api',

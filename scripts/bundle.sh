@@ -8,7 +8,7 @@ out=dist/bin.new
 
 # Modules look for these entry points next to their own file, and all end up in dist/bin, so the base names must be
 # unique. The large ones get a code cache.
-cached=(daemon/hekafsd cli/hfs-config cli/hfs-follow cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
+cached=(daemon/hekafsd cli/hfs-config cli/hfs-follow cli/hfs-render cli/hfs-status overlay/serving-thread overlay/generations/root-thread)
 processes=(
 	cli/doctor/try-xattr cli/lock/lock-supervisor-process
 	system/subprocess/{launcher,supervisor}-process deploy/plugins/runner-process overlay/inotify/replay-process repair/brick-process
@@ -47,6 +47,8 @@ bundle_entries '[name].[hash].bundle' '' "${cached[@]}"
 sed -i '1{/^#!/d}' $out/*.js
 chmod -x $out/*.js
 # A single character beyond ASCII makes Node.js store the whole file with two bytes per character, in every thread.
+# esbuild does not escape those in the regular expressions of LiquidJS.
+perl -CSD -pi -e 's{(?<=/\[)[\x{80}-\x{ffff}]+}{join "", map {sprintf "\\u%04x", ord} split //, $&}ge' $out/*.bundle.js
 if grep -nP '[^\x00-\x7F]' $out/*.js; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1
@@ -65,7 +67,7 @@ if (parseInt(process.versions.node) < 26) {
 	process.exit(7);
 }
 END
-echo "$no_inspector" | tee -a $out/{hekafsd,hfs-config,hfs-follow}.js >$out/hfs-status.js
+echo "$no_inspector" | tee -a $out/{hekafsd,hfs-config,hfs-follow,hfs-render}.js >$out/hfs-status.js
 echo "if (process.env.HEKAFS_NOHUP) process.on('SIGHUP', () => undefined);" | tee -a $out/hekafsd.js >>$out/hfs-config.js
 cat >>$out/hekafsd.js <<'END'
 // Calls that hang on a mount can occupy about 20 threads, and DNS lookups half of the pool. The first call starts the pool; subprocesses must not inherit its size.
@@ -78,7 +80,9 @@ END
 cat >>$out/hfs-config.js <<'END'
 // Applies if the event loop drains before the command has ended, as Node does for an unsettled top-level await.
 process.exitCode = 13;
-if (process.argv[2] === 'status') return require('./hfs-status.js');
+const mayUseGrant = 'HEKAFS_GRANT' in process.env || 'HEKAFS_GRANT_FILE' in process.env || process.argv.some(each => /^(--grant|--help|-h)/.test(each));
+if (process.argv[2] === 'status' && !mayUseGrant) return require('./hfs-status.js');
+if (process.argv[2] === 'render') return require('./hfs-render.js');
 if (process.argv[2] === 'follow') return require('./hfs-follow.js');
 END
 chmod +x $out/{hekafsd,hfs-config}.js

@@ -91,7 +91,7 @@ delete_data() {
 	# .new and .next are temporary files, and .old is one that an admin has renamed. The record goes last, so that an
 	# interrupted run can be repeated. addresses.json and secret are left over from version 0.2.
 	ours=("$log"/{hekafsd,client,brick,self-heal,mark,repair}.log{,.*}
-		"$state"/{addresses.json,bricks,brick-clocks.json,copy,copy.pending,copy.seen,disk-probe,grants.json,hekafsd.pid,history-unwritten,hooks,journal.json,keyring.json,last-backup,machine.json,peer-names.json,peer-validators.json,node.pem,node-uuid,program,quarantine,recovery,reset-identity,retired,scrub.json,secret,seed,state.json,tokens.json}{,.new,.next,.old}
+		"$state"/{addresses.json,bricks,brick-clocks.json,copy,copy.pending,copy.seen,disk-probe,grants.json,hekafsd.pid,history-unwritten,hooks,journal.json,keyring.json,last-backup,machine.json,peer-names.json,peer-validators.json,node.pem,node-uuid,program,quarantine,recovery,reset-identity,retired,roster.json,scrub.json,secret,seed,state.json,tokens.json}{,.new,.next,.old}
 		"$record")
 	for path in "${ours[@]}"; do
 		[ -z "$(mounts_below "$path")" ] || fail "something is mounted at $path or below it" "Unmount it first." 6

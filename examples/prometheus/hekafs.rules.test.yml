@@ -66,6 +66,24 @@ tests:
           - {labels: '{alertname="HekafsGrantExpired"}', value: 1}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m}
 
+  - name: one follower is behind, and later another is gone
+    interval: 1m
+    input_series:
+      - {series: 'hekafs_followers{instance="h1:8080",state="updating"}', values: '3x40'}
+      - {series: 'hekafs_followers{instance="h1:8080",state="behind"}', values: '0x9 1x9 0x19'}
+      - {series: 'hekafs_followers{instance="h1:8080",state="gone"}', values: '1 0x18 1x9 0x9'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 9m}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="HekafsFollowerBehind"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 28m
+        exp_samples:
+          - {labels: '{alertname="HekafsFollowerGone"}', value: 1}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m}
+
   - name: a backup is missing or old
     interval: 1m
     input_series:

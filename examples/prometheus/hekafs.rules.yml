@@ -154,6 +154,20 @@ groups:
         annotations:
           summary: 'a grant has expired and is not revoked, so its followers keep outdated files'
           description: 'On any node, run: hfs_config doctor'
+      - alert: HekafsFollowerBehind
+        expr: max by (job) (hekafs_followers{state="behind"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'followers that do not run the present files: {{ $value }}'
+          description: 'On any node, run: hfs_config status --fleet'
+      - alert: HekafsFollowerGone
+        expr: max by (job) (hekafs_followers{state="gone"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'followers that have lost contact: {{ $value }}'
+          description: 'On any node, run: hfs_config status --fleet'
       # Also fires if no node has made a backup, or the node that makes them is down.
       - alert: HekafsBackupOld
         expr: count by (job) (hekafs_gate_open) unless min by (job) (hekafs_backup_age_seconds) < 2 * 86400

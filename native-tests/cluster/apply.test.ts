@@ -385,21 +385,19 @@ nativeTest(
 		};
 		const readRuns = async (): Promise<string[]> =>
 			Promise.all(cluster.lab.hosts.map(async host => host.readFile('/run/first-runs')));
-		const listReleases = async (): Promise<string[]> =>
-			[...(await h2.hfs(['status'])).stdout.matchAll(/^first +h\d +(\w{12}) .* UTC +(.*)/gm)].map(
-				([, release, state]) => `${release} ${state}`,
-			);
+		const readRollout = async (): Promise<string> => (await h2.hfs(['status', 'first'])).stdout;
+		const allCurrent = /^Machines: 3 of 3 current\n.*\nfirst +3 of 3 +\w{12} .* root@h1 apply\n$/;
 		t.deepEqual(await deploy('1'), ALL_OK);
-		const releases = await listReleases();
-		t.regex(releases.join(), /^(\w+ current),\1,\1$/);
+		t.regex(await readRollout(), allCurrent);
 		t.like(await h2.hfs(['status', '--ok-to-stop']), {exitCode: 0});
 
 		t.deepEqual(await deploy('bad'), ['failed', 'not run', 'not run']);
+		t.regex(await readRollout(), /^first +0 of 3 .*\n +3 of 3 [^]*^h\d +behind .* hook first failed$/m);
 		t.is((await readRuns())[0], '1 own\n', 'the deploying node is not the first');
 		await runHfsConfig(h1, 'reload');
 		await waitForReasonLine(h1, 'rollout-stopped');
 		t.deepEqual(await deploy('1'), ALL_OK);
-		t.deepEqual(await listReleases(), releases);
+		t.regex(await readRollout(), allCurrent);
 		const runs = await readRuns();
 		t.is(runs[0], '1 own\n1 own\n', 'the service may have restarted with the bad release');
 		t.is(runs.filter(each => each === '1 own\n1 own\n').length, 2, 'so may that of any other node');

@@ -48,17 +48,9 @@ soakTest(
 		const {page, problems, requests} = await browser.open(url, 1280);
 		t.is(await page.title(), 'h1: healthy · HekaFS');
 		await waitForText(page, '#live', /^Live$/);
-		t.deepEqual(await page.locator('#status dt').allInnerTexts(), [
-			'Health',
-			'Quorum',
-			'Mount',
-			'Quota',
-			'Heals',
-		]);
-		t.regex(
-			await page.locator('#summary').innerText(),
-			/1 of 1 server up, 1 needed.*\/etc\/hekafs, epoch 1.*none pending/s,
-		);
+		t.deepEqual(await page.locator('#status dt').allInnerTexts(), ['Health', 'Quorum', 'Quota', 'Heals']);
+		t.regex(await page.locator('#summary').innerText(), /1 of 1 server up, 1 needed.*none pending/s);
+		t.regex(await page.locator('#details').innerText(), /\/etc\/hekafs, epoch 1/);
 		t.regex(await page.locator('#nodes tbody').innerText(), /^h1 \(local\).*server\s+up\s+\d+\.\d+/s);
 		t.deepEqual(await listTabStops(page), ['Status as JSON', 'Prometheus metrics']);
 

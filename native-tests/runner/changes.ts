@@ -19,11 +19,11 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'src/cli/files/':
 		'commands/guides daemon/apply daemon/backup daemon/undo daemon/history repair/purge cluster/apply cluster/undo cluster/backup cluster/deployer crash/commit grants/secrets',
 	'src/cli/inspect/':
-		'commands/doctor commands/support-bundle cluster/locks cluster/single-server daemon/lifecycle',
+		'commands/doctor commands/support-bundle cluster/locks cluster/single-server daemon/lifecycle grants/fleet',
 	'src/cli/lock/': 'daemon/lock cluster/locks',
 	'src/cli/members/':
 		'security/ membership/cloned-server membership/new-addresses membership/emptied-glusterd',
-	'src/cli/plugins/': 'daemon/hooks daemon/validators',
+	'src/cli/plugins/': 'daemon/hooks daemon/validators grants/fleet',
 	'src/cli/maintain/': 'commands/guides repair/scrub repair/split-brain cluster/markers',
 	'src/cli/servers/': `${CHANGES_OF_SET} commands/guides membership/back-to-back recovery/recover.`,
 	'src/cluster/':
@@ -87,6 +87,7 @@ export const SUBJECTS: Readonly<Record<string, string>> = {
 	'docs/guides/NODES.md':
 		'commands/guides membership/cloned membership/emptied membership/new-addresses membership/replaced',
 	'docs/guides/SECRETS.md': 'grants/password',
+	'docs/guides/TEMPLATES.md': 'grants/fleet',
 	'docs/guides/RECOVERY.md': 'commands/guides recovery/recover.',
 	'docs/guides/TROUBLESHOOTING.md':
 		'commands/guides cluster/odd-clusters repair/automatic-scrub repair/rebuild repair/split-brain',

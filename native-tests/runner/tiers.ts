@@ -214,7 +214,8 @@ const estimateLoad = (
 	const {wall, cpu} = sumTimes(table, rows);
 	const least = LEAST_LOADS[native ?? 'local'];
 	const load = Math.max(least, cpu / wall);
-	const slowdown = readSlowdown();
+	// A unit test computes on one thread, and has no deadline of hekafsd to meet.
+	const slowdown = native === undefined ? 1 : readSlowdown();
 	const computingShare = Math.min(1, load / COMPUTING_LOAD);
 	return Math.max(least, (load * slowdown) / (1 + computingShare * (slowdown - 1)));
 };

@@ -7,6 +7,7 @@ import {parsePath} from '../daemon/settings/config-values.ts';
 import {controlSocketPath} from '../daemon/settings/config.ts';
 import {VERSION} from '../system/version.ts';
 import {type RegisterCommand, type CommandContext, type Holder} from './context.ts';
+import {requireGrantSupport} from './grant-support.ts';
 import {configureHelp, groupCommands} from './help.ts';
 import {type Terminal} from './terminal.ts';
 
@@ -69,6 +70,7 @@ export const createProgram = (
 			async (...args) => {
 				// Commander passes the command as the last argument.
 				const command = args.at(-1);
+				if (command instanceof Command) requireGrantSupport(command, context.socketPath);
 				verbose = command instanceof Command && command.opts<{verbose?: boolean}>().verbose === true;
 				using _status =
 					command instanceof Command && !isInteractive(command)

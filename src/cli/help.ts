@@ -71,6 +71,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 	'Validators and hooks:': {
 		plugins: "Show this node's validators and hooks",
 		'run-hook': 'Run a hook again, on one node or on all',
+		render: 'Fill in a template from the tree',
 		validate: 'Check a file against the validators',
 	},
 	'Repair and maintain:': {

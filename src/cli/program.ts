@@ -28,6 +28,7 @@ import {
 	registerToken,
 } from './members/members.ts';
 import {registerPlugins} from './plugins/plugins.ts';
+import {registerRender} from './plugins/render.ts';
 import {registerRunHook} from './plugins/run-hook.ts';
 import {registerPurge} from './files/purge.ts';
 import {registerQuarantine} from './maintain/quarantine.ts';
@@ -56,6 +57,7 @@ const registerVersion: RegisterCommand = (program, context) => {
 
 /** The commands that the holder of a grant can have a member run. */
 export const GRANT_COMMANDS: readonly RegisterCommand[] = [
+	registerStatus,
 	addValidate,
 	registerApply,
 	registerEdit,
@@ -68,7 +70,6 @@ export const GRANT_COMMANDS: readonly RegisterCommand[] = [
 
 /** All commands. `help.ts` sets their order and groups in the help. */
 export const COMMANDS: readonly RegisterCommand[] = [
-	registerStatus,
 	addDoctor,
 	registerServe,
 	registerRetire,
@@ -92,6 +93,7 @@ export const COMMANDS: readonly RegisterCommand[] = [
 	registerVolfile,
 	registerPlugins,
 	registerRunHook,
+	registerRender,
 	registerLock,
 	registerLocks,
 	...GRANT_COMMANDS,

@@ -7,6 +7,7 @@ import {installExitTimeout} from '../system/posix/exit.ts';
 import {toUsageError} from '../daemon/settings/config-values.ts';
 import {type Holder, type RegisterCommand} from './context.ts';
 import {createProgram} from './create-program.ts';
+import {needsMemberError} from './grant-support.ts';
 import {processTerminal, type Terminal} from './terminal.ts';
 
 /** Prints the error and its remedy, and returns its exit code. */
@@ -33,6 +34,14 @@ const run = async (
 		return code;
 	} catch (error) {
 		if (!(error instanceof CommanderError)) return reportError(terminal, error, json);
+		if (error.code === 'commander.unknownOption' && /'--grant[=']/.test(error.message))
+			return reportError(
+				terminal,
+				needsMemberError(
+					program.args.slice(0, program.args[0] === 'grant' ? 2 : 1).join(' ') || 'hfs_config',
+				),
+				json,
+			);
 		// Commander has already printed the help of the program or command group that lacks a command.
 		if (error.code === 'commander.help' && error.exitCode !== 0) {
 			if (!json) return EXIT.usage;

@@ -13,6 +13,7 @@ import {type RouteHandlers} from './api/routes.ts';
 import {createHookReporter, type KnownFollowers} from '../delivery/rollout/hook-reports.ts';
 import {MachineService} from './identity/service.ts';
 import {times} from '../system/times.ts';
+import {TaskEvent} from '../system/util/tasks.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {type TurnPeers} from '../delivery/rollout/hook-turn.ts';
 import {type Plugins} from '../delivery/plugin-service.ts';
@@ -44,6 +45,7 @@ export interface ClusterDependencies extends Omit<
 	readonly reloader: Reloader;
 	readonly grantLog: MemberLog & ReadLog;
 	readonly listGrantExpiries: () => StatusReport['grantExpiries'];
+	readonly countMachines: () => StatusReport['fleet'];
 	/** Call it only after the assembly. */
 	readonly getFollowers: () => {
 		readonly known: KnownFollowers;
@@ -54,7 +56,18 @@ export interface ClusterDependencies extends Omit<
 }
 
 const createReporter = (
-	{listGrantExpiries, settings, node, loop, keys, discovery, store, repair, getOverlay}: ClusterDependencies,
+	{
+		listGrantExpiries,
+		countMachines,
+		settings,
+		node,
+		loop,
+		keys,
+		discovery,
+		store,
+		repair,
+		getOverlay,
+	}: ClusterDependencies,
 	plugins: Plugins,
 ): Reporter =>
 	new Reporter(
@@ -73,6 +86,7 @@ const createReporter = (
 				backupAsOf: store.lastBackup.asOf,
 				formerMembers: listFormerMembers(keys.keyring),
 				grantExpiries: listGrantExpiries(),
+				fleet: countMachines(),
 				writers: store.journal.busyWriters.list(),
 				plugins: plugins.report(),
 			}),
@@ -118,6 +132,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		hasQuorum: () => node.ports.gate.view().state === 'open',
 		changed: node.gateChanged,
 	});
+	const pluginsChanged = new TaskEvent();
 	const plugins: Plugins = createPlugins({
 		...settings,
 		peerValidators,
@@ -143,7 +158,10 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		nameNode: peer => discovery.members().find(({uuid}) => uuid === peer)?.addresses[0] ?? peer,
 		root: () => node.current?.path,
 		overlay: getOverlay,
-		changed: () => reporter.publish(),
+		changed() {
+			reporter.publish();
+			pluginsChanged.emit();
+		},
 		log: node.ports.log,
 	});
 	store.changes.tree.onCommit(commit => plugins.hooks.addCommit(commit));
@@ -172,7 +190,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		hasExpired: id => dependencies.getFollowers().known.hasExpired(id),
 		mayBeFailingOver: path => dependencies.getFollowers().known.mayBeFailingOver(path),
 	};
-	const handlers: Omit<RouteHandlers, 'grants' | 'followers'> = {
+	const handlers: Omit<RouteHandlers, 'grants' | 'followers' | 'fleet'> = {
 		...repair,
 		control,
 		trust,
@@ -211,7 +229,7 @@ export const assembleCluster = (dependencies: ClusterDependencies) => {
 		seeds: createSeedHandlers(settings, node, store.batches),
 		locks: createLockListing(settings, dependencies, getOverlay),
 	};
-	return {trust, plugins, peerValidators, reporter, page, control, handlers};
+	return {trust, plugins, pluginsChanged, peerValidators, reporter, page, control, handlers};
 };
 
 export type ClusterParts = ReturnType<typeof assembleCluster>;

@@ -176,7 +176,8 @@ export class Components {
 		const lower = {...given, ...controlPlane, discovery, gluster, client, node, store};
 		this.repair = assembleRepair({
 			...lower,
-			purgeFollowers: async path => this.grants.followers.known.listUnpurged(path),
+			purgeFollowers: async path =>
+				this.grants.followers.known.listUnpurged(path, () => this.grants.fleet.listAbsent(path)),
 		});
 		const grantLog: MemberLog & ReadLog = {
 			lines: () => this.grants.auditLog.lines(),
@@ -190,6 +191,7 @@ export class Components {
 			getOverlay,
 			grantLog,
 			listGrantExpiries: () => listExpiries(this.grants.registry.entries, Date.now()),
+			countMachines: () => this.grants.fleet.counts,
 			getFollowers: () => this.grants.followers,
 		};
 		this.cluster = assembleCluster(upper);

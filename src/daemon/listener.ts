@@ -24,6 +24,7 @@ export class DaemonListener {
 			...cluster.handlers,
 			grants: grants.service,
 			followers: grants.followers,
+			fleet: grants.fleet,
 			gateway: grants.gateway,
 			// Node.js clears IPV6_V6ONLY, so `::` includes IPv4 whatever net.ipv6.bindv6only says.
 			tcp: {...config.listen, host: config.listen.host || (gluster.family === 'inet6' ? '::' : '0.0.0.0')},

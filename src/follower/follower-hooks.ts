@@ -2,6 +2,7 @@
 import {isDeepStrictEqual} from 'node:util';
 import {type FolderWatch, watchPluginFolder} from '../delivery/folder-watcher.ts';
 import {HookService, type HookServiceOptions} from '../delivery/hooks/hook-service.ts';
+import {listReportedHooks} from '../delivery/hooks/reported-hooks.ts';
 import {type TurnPeers} from '../delivery/rollout/hook-turn.ts';
 import {type HookResultsReply} from '../delivery/rollout/protocol.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -17,9 +18,6 @@ import {ReversalLimit} from './reversal-limit.ts';
 
 type HookList = GrantBody<'/v1/grant/report'>['hooks'];
 
-/** A report must have room for the problems of all hooks. */
-const PROBLEM_CHARS = 300;
-
 export interface FollowerHooksOptions
 	extends Pick<TreeSource, 'mountChanged' | 'getMount'>, Pick<HookServiceOptions, 'getEpoch'> {
 	/** Path of the plugin folder. */
@@ -32,7 +30,7 @@ export interface FollowerHooksOptions
 	readonly changed: () => void;
 	/** Called when an answer has become complete. */
 	readonly answered: () => void;
-	/** Receives each new result of `list`. */
+	/** Receives the hooks for `status.json` whenever they change. */
 	readonly setStatus: (hooks: HookList) => void;
 }
 
@@ -110,18 +108,9 @@ export class FollowerHooks {
 		this.#watch.wake();
 	}
 
-	/** Lists the hooks, for the follower's report. The unusable ones come first. */
+	/** Lists the hooks, for the follower's report. */
 	list(): HookList {
-		const {all, problems} = this.#service;
-		const usable = all.filter(hook => !problems.some(({name}) => name === hook.name));
-		return [
-			...problems.map(({name, problem}) => ({
-				name,
-				state: 'unusable' as const,
-				problem: problem.slice(0, PROBLEM_CHARS),
-			})),
-			...usable.map(({name, status: {state}}) => ({name, state})),
-		].slice(0, 64);
+		return listReportedHooks(this.#service);
 	}
 
 	/** Call when the view shows the files of a deployment. */
@@ -151,7 +140,7 @@ export class FollowerHooks {
 	}
 
 	#publish(): void {
-		const hooks = this.list();
+		const hooks = this.list().map(({scope: _scope, hasRestarted: _hasRestarted, ...hook}) => hook);
 		if (!isDeepStrictEqual(hooks, this.#listed)) this.#options.setStatus((this.#listed = hooks));
 		this.#options.changed();
 	}

@@ -6,7 +6,7 @@ import {describeErrorInline, getErrorCode, HekafsError} from '../system/errors.t
 import {times} from '../system/times.ts';
 import {abortWith} from '../system/util/abort-with.ts';
 import {type Task, TaskEvent, type TaskRunner} from '../system/util/tasks.ts';
-import {mergeCalls, sleep, Timer} from '../system/util/wait.ts';
+import {mergeCalls, sleep, Timer, withTimeout} from '../system/util/wait.ts';
 import {type GrantClient, type GrantSession} from '../grants/client.ts';
 import {type Credential} from '../grants/credential.ts';
 import {type GrantBody, type GrantPath} from '../grants/endpoints.ts';
@@ -22,9 +22,11 @@ const RETRY_MS = [250, 8000] as const;
 const ONCE_ATTEMPTS = 4;
 /** A member that responds to pings, but sends nothing for this long, is replaced. */
 const SILENCE_MS = 6 * times.followerHeartbeatMs;
-/** Nobody waits for the report of a new release, so it must not compete with the batches of other followers. */
+/** Nobody waits for the report of a plain write, so it must not compete with the batches of other followers. */
 const REPORT_DELAY_MS = 2000;
 const ANSWER_POLL_MS = 100;
+/** A member that hangs must not delay a shutdown. */
+const LEAVE_TIMEOUT_MS = 2000;
 
 export interface FollowOptions {
 	readonly credentials: CredentialWatch;
@@ -209,6 +211,26 @@ export class Follower {
 		await this.#report(null);
 	}
 
+	/** Takes the present identity off the roster, so that nobody is alerted of a follower that was stopped. */
+	async #leave(): Promise<void> {
+		const report = {...this.#describe(null), answers: [], isLeaving: true};
+		await withTimeout(
+			this.#call('/v1/grant/report', report),
+			LEAVE_TIMEOUT_MS,
+			() => undefined,
+			this.#options.tasks.clock,
+		);
+	}
+
+	#describe(problem: string | null): Omit<GrantBody<'/v1/grant/report'>, 'answers'> {
+		return {
+			instance: this.#instance,
+			release: this.#options.copy.release,
+			problem,
+			hooks: this.#hooks?.list() ?? [],
+		};
+	}
+
 	#setProblem(problem: string): void {
 		const {copy, tasks, isOnce} = this.#options;
 		if (problem !== this.#problem && !isOnce) tasks.log(problem);
@@ -233,6 +255,7 @@ export class Follower {
 			await this.#receive(session, ending.signal, () => credentials.adopt(credential));
 		} catch (error) {
 			if (error instanceof SwitchRequest) await this.#withdrawHooks();
+			if (!isOnce && (error instanceof SwitchRequest || signal.aborted)) await this.#leave();
 			// The member sees for itself that a connection has ended, but not why the files cannot be stored.
 			const isLocal = [undefined, 'HEKAFS_REFUSED', 'HEKAFS_NO_SPACE'].includes(getErrorCode(error));
 			if (isLocal && !signal.aborted) await this.#report(describeErrorInline(error));
@@ -286,7 +309,9 @@ export class Follower {
 					onCurrent?.();
 				}
 				if (release !== (previous ?? formerRelease)) tasks.log(`switched to release ${release}`);
-				if (release !== previous) reportSoon();
+				// `status` often follows a deployment directly.
+				if (isDeployment === true) this.#reports.wake();
+				else if (release !== previous) reportSoon();
 				previous = release;
 				if (this.#view?.revision !== copy.revision) {
 					this.#view = {revision: copy.revision};
@@ -356,14 +381,9 @@ export class Follower {
 
 	/** Sends what has changed since the last report, and while a question is open also a keepalive. */
 	async #report(problem: string | null): Promise<void> {
-		const {copy, tasks, isOnce} = this.#options;
+		const {tasks, isOnce} = this.#options;
 		if (isOnce) return;
-		const state = {
-			instance: this.#instance,
-			release: copy.release,
-			problem,
-			hooks: this.#hooks?.list() ?? [],
-		};
+		const state = this.#describe(problem);
 		const answers = [...this.#questions.values()].flatMap(question => {
 			const {id, path, run, sent} = question;
 			const answer = (path ?? run) === undefined ? NO_HOOKS : (this.#hooks?.answer(question) ?? NO_HOOKS);

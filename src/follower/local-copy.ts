@@ -190,6 +190,8 @@ export class LocalCopy {
 		// Additions during an outage are still there.
 		if (this.#phase === 'disconnected' && isFull !== true) this.#removeAdded(this.tree.scan().added);
 		this.#phase = 'receiving';
+		// The host name can change.
+		this.tree.meta.linkLocalDirectory();
 		return isFull === true ? this.tree.begin(true) : undefined;
 	}
 

@@ -4,6 +4,7 @@ import {dirname} from 'node:path';
 import {HekafsError} from '../system/errors.ts';
 import {Errno, hasErrorCode, ignoreSystemError} from '../system/posix/errno.ts';
 import {flock, LOCK} from '../system/posix/locks.ts';
+import {getLocalLinkTarget, LOCAL_LINK_NAME} from '../system/util/local-link.ts';
 import {isNoSpace, overwriteFile, withFile} from '../system/util/replace-file.ts';
 import {S_ISGID} from './local-files.ts';
 
@@ -66,6 +67,18 @@ export class MetaDirectory implements Disposable {
 		}
 		if (!isOwn(fs.fstatSync(this.#fd))) refuseForeign(directory, META_NAME);
 		openToAll(this.path, directory);
+		this.linkLocalDirectory();
+	}
+
+	/** Points `local` to this machine's directory, as on a member. A full disk must not keep the follower from starting. */
+	linkLocalDirectory(): void {
+		const [link, target] = [`${this.path}/${LOCAL_LINK_NAME}`, getLocalLinkTarget()];
+		if (ignoreSystemError(() => fs.readlinkSync(link, 'buffer'))?.equals(target) === true) return;
+		ignoreSystemError(() => {
+			fs.rmSync(`${link}.new`, {force: true});
+			fs.symlinkSync(target, `${link}.new`);
+			fs.renameSync(`${link}.new`, link);
+		});
 	}
 
 	/** Tells this directory from the others of the machine. */

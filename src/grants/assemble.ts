@@ -3,6 +3,7 @@ import {hostname} from 'node:os';
 import {type MemberLog} from '../cluster/api/control-handlers.ts';
 import {type ClusterDependencies, type ClusterParts} from '../cluster/assemble.ts';
 import {isLocalOnly} from '../membership/address.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {type GrantLine} from '../store/audit.ts';
 import {bindBackingCalls} from '../system/backing/backing.ts';
@@ -12,10 +13,11 @@ import {unrefClock} from '../system/util/wait.ts';
 import {CommandService} from './deployer/service.ts';
 import {type GrantHandlers} from './endpoints.ts';
 import {FollowerService} from '../delivery/feed/follower-service.ts';
+import {Fleet} from '../delivery/fleet/fleet.ts';
 import {Gateway} from './gateway.ts';
 import {PrivateReads} from './private-reads.ts';
 import {type MemberContact} from './protocol.ts';
-import {toAuditLines} from './records.ts';
+import {getExpiryMs, type GrantEntry, toAuditLines} from './records.ts';
 import {GrantRegistry, POLL_MS} from './registry.ts';
 import {GrantService} from './service.ts';
 
@@ -56,6 +58,65 @@ const createAuditLog = (registry: GrantRegistry): MemberLog => ({
 		});
 	},
 });
+
+/** Returns the other members that are not known to be down. */
+const listPeers = ({discovery}: GrantDependencies): NodeUuid[] =>
+	discovery
+		.members()
+		.flatMap(({uuid, answers, joined}) => (answers === false || joined === false ? [] : [uuid]));
+
+const createFleet = (
+	dependencies: GrantDependencies,
+	registry: GrantRegistry,
+	{hub}: FollowerService,
+): Fleet => {
+	const {settings, node, keys, client, store, discovery, cluster} = dependencies;
+	let known = {
+		entries: registry.entries.slice(0, 0) as readonly GrantEntry[],
+		byId: new Map<string, GrantEntry>(),
+	};
+	return new Fleet({
+		self: node.self,
+		state: settings.state,
+		tasks: node.tasks,
+		client: client.pooled,
+		source: store.changes.tree,
+		hooks: cluster.plugins.hooks,
+		events: [hub.changed, cluster.pluginsChanged, registry.changed, node.gateChanged],
+		listFollowers: async () => hub.list(),
+		listPeers: () => listPeers(dependencies),
+		isMember: uuid => uuid === node.self || keys.keyring.findValidKeys(uuid).length > 0,
+		hasResponded: member => discovery.members().find(({uuid}) => uuid === member)?.answers,
+		findGrant(id) {
+			const {entries} = registry;
+			if (known.entries !== entries)
+				known = {entries, byId: new Map(entries.map(each => [each.grant.id, each]))};
+			const entry = known.byId.get(id);
+			if (entry === undefined || entry.revoke !== undefined) return undefined;
+			const {name, forgetAfterMs} = entry.create;
+			return {name, forgetAfterMs, hasExpired: getExpiryMs(entry) <= Date.now()};
+		},
+		mayHaveMachines: () =>
+			registry.grants.some(({read}) => read.length > 0) ||
+			discovery.reports().some(({plugins}) => (plugins?.hooks.length ?? 0) > 0),
+	});
+};
+
+/** Sends the last contacts to the other members, so that `grant list` has them while this one is off. */
+const shareContacts = (dependencies: GrantDependencies, registry: GrantRegistry, gateway: Gateway): void => {
+	const atLeastEveryMs = (): number => (gateway.isInUse ? IDLE_POLL_MS : Infinity);
+	const schedule = {on: [registry.contacted], atLeastEveryMs, pauseMs: times.grantPingMs};
+	dependencies.node.tasks.run('share the contacts of grants', schedule, async () => {
+		const contacts = gateway.listContacts();
+		// A member that misses them gets them with the next contact.
+		await Promise.allSettled([
+			registry.mergeContacts(contacts),
+			...listPeers(dependencies).map(async peer =>
+				dependencies.client.poll(peer, '/v1/peer/grant-contacts', {contacts}, times.lostHostMs),
+			),
+		]);
+	});
+};
 
 /** Creates the parts. They do nothing until the gate opens or a holder connects. */
 export const assembleGrants = (dependencies: GrantDependencies) => {
@@ -99,10 +160,7 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 		listGrants: () => registry.grants,
 		listExpiredGrants: () => registry.expiredGrants,
 		recordRead: async context => reads.addFollower(context),
-		listPeers: () =>
-			discovery
-				.members()
-				.flatMap(({uuid, answers, joined}) => (answers === false || joined === false ? [] : [uuid])),
+		listPeers: () => listPeers(dependencies),
 		listSilencesMs() {
 			const down = new Set(
 				discovery.members().flatMap(({uuid, answers}) => (answers === false ? [uuid] : [])),
@@ -148,7 +206,9 @@ export const assembleGrants = (dependencies: GrantDependencies) => {
 			hasFailed = true;
 		});
 	});
-	return {registry, service, followers, gateway, reads, auditLog: createAuditLog(registry)};
+	shareContacts(dependencies, registry, gateway);
+	const fleet = createFleet(dependencies, registry, followers);
+	return {registry, service, followers, fleet, gateway, reads, auditLog: createAuditLog(registry)};
 };
 
 export type GrantParts = ReturnType<typeof assembleGrants>;

@@ -47,8 +47,14 @@ type RecordOf<Kind> = Extract<GrantRecord, {kind: Kind}>;
  * Returns the oldest format that states a grant's rights exactly. Version 0.6.0 ignores unknown fields, and serves no grant
  * in format 2.
  */
-export const chooseFormat = ({read, deploy, review, grantExpiresAt}: Parsed<typeof grantSpecSchema>): 1 | 2 =>
-	grantExpiresAt === undefined &&
+export const chooseFormat = ({
+	read,
+	deploy,
+	review,
+	grantExpiresAt,
+	forgetAfterMs,
+}: Parsed<typeof grantSpecSchema>): 1 | 2 =>
+	(grantExpiresAt ?? forgetAfterMs) === undefined &&
 	review.length === 0 &&
 	deploy.every(path => read.some(directory => isWithin(path, directory)))
 		? 1

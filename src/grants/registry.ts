@@ -71,11 +71,15 @@ const noQuorumError = (): HekafsError =>
 export class GrantRegistry {
 	/** Emitted when a record has been added. */
 	readonly changed = new TaskEvent();
+	/** Emitted by `recordContact`. */
+	readonly contacted = new TaskEvent();
 	/** Oldest first. */
 	entries: readonly GrantEntry[] = [];
 	readonly #options: RegistryOptions;
 	readonly #file: string;
 	readonly #lock = pLimit(1);
+	/** Separate, because a contact must not wait for a volume that hangs. */
+	readonly #saveLock = pLimit(1);
 	#filesystem: string | undefined;
 	#records = new Map<string, GrantRecord>();
 	#contacts: Record<string, GrantContact> = {};
@@ -124,7 +128,7 @@ export class GrantRegistry {
 		return this.#options.getGateState() !== 'refusing';
 	}
 
-	/** The last contact of each grant with this member, by ID. */
+	/** The last contact of each grant with any member, as far as this one knows, by ID. */
 	get contacts(): Readonly<Record<string, GrantContact>> {
 		return this.#contacts;
 	}
@@ -138,6 +142,17 @@ export class GrantRegistry {
 	recordContact(id: string, contact: GrantContact): void {
 		this.#contacts[id] = contact;
 		this.#isUnsaved = true;
+		this.contacted.emit();
+	}
+
+	/** Adds the later contacts of a member, and saves them. */
+	async mergeContacts(contacts: Readonly<Record<string, GrantContact>>): Promise<void> {
+		for (const [id, contact] of Object.entries(contacts)) {
+			if (contact.at <= (this.#contacts[id]?.at ?? '')) continue;
+			this.#contacts[id] = {...contact, connections: 0};
+			this.#isUnsaved = true;
+		}
+		await this.#save();
 	}
 
 	/** Merges this copy with the volume's, in both directions. */
@@ -256,14 +271,17 @@ export class GrantRegistry {
 
 	/** A full disk must not prevent a revocation, so a failure is only logged. */
 	async #save(): Promise<void> {
-		if (!this.#isUnsaved) return;
+		if (!this.#isUnsaved || this.#filesystem === undefined) return;
 		this.#isUnsaved = false;
-		const copy = {
-			filesystem: this.#filesystem,
-			records: [...this.#records.values()],
-			contacts: this.#contacts,
+		const write = async (): Promise<void> => {
+			const copy = {
+				filesystem: this.#filesystem,
+				records: [...this.#records.values()],
+				contacts: this.#contacts,
+			};
+			await replaceFileAsync(this.#file, encodeJson({format: 1, ...copy}));
 		};
-		await replaceFileAsync(this.#file, encodeJson({format: 1, ...copy})).catch((error: unknown) =>
+		await this.#saveLock(write).catch((error: unknown) =>
 			this.#options.log(`cannot save ${this.#file}: ${describeErrorInline(error)}`),
 		);
 	}

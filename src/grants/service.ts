@@ -160,6 +160,7 @@ export class GrantService implements Service<'grants'> {
 				owners,
 				createdAt: entry.create.at,
 				redeemedAt: entry.redeem?.at ?? null,
+				forgetAfterMs: entry.create.forgetAfterMs,
 				lastContact: latest === undefined ? null : {...latest, connections},
 			};
 			line(JSON.stringify(row));
@@ -176,6 +177,12 @@ export class GrantService implements Service<'grants'> {
 	async sync(): Promise<{contacts: Contacts}> {
 		await this.#options.registry.refresh();
 		return {contacts: this.#options.listContacts()};
+	}
+
+	/** Handles `/v1/peer/grant-contacts`. */
+	async addContacts({contacts}: {readonly contacts: Contacts}): Promise<object> {
+		await this.#options.registry.mergeContacts(contacts);
+		return {};
 	}
 
 	/** Sends the members to all sessions, if they have changed. */

@@ -19,6 +19,7 @@ export const DOCTOR_CHECKS = {
 	versions: 'Software versions across nodes',
 	xattr: 'Extended attribute support',
 	mounts: 'Mounts',
+	followers: 'Followers',
 	agreement: 'Reasons that the nodes report',
 } as const;
 export type CheckName = keyof typeof DOCTOR_CHECKS;
@@ -325,6 +326,20 @@ export const CATALOGUE = {
 		help: [
 			'A grant [expires soon](MONITORING.md#expiring-grants).',
 			'Give its holder a new grant if it needs one. Then revoke the old one.',
+		],
+	},
+	'follower-behind': {
+		finding: ['followers', 'warning', 'its service does not run the present files'],
+		help: [
+			'A follower cannot store its files, its hook has failed, or its update has stalled.',
+			'Remove the cause on that machine; its log has the details. The follower then continues. To repeat a hook, run `hfs_config run-hook HOOK FOLLOWER`.',
+		],
+	},
+	'follower-gone': {
+		finding: ['followers', 'warning', 'it gets no updates, and keeps its files'],
+		help: [
+			'A follower has lost contact without having been stopped.',
+			'Start the follower, or repair its network. If the machine is gone permanently, run `hfs_config grant forget FOLLOWER`.',
 		],
 	},
 	'no-trusted-xattrs': {

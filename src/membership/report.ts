@@ -207,6 +207,21 @@ const writerSchema = z.object({
 /** A program that has recently made many changes. */
 export type BusyWriter = Parsed<typeof writerSchema>;
 
+/** From the best to the worst; see docs/guides/MONITORING.md. */
+export const MACHINE_STATES = ['current', 'updating', 'behind', 'gone'] as const;
+export type MachineState = (typeof MACHINE_STATES)[number];
+
+const machineCountsSchema = z.record(z.enum(MACHINE_STATES), count);
+const fleetSchema = z.object({
+	followers: machineCountsSchema,
+	/** Those with hooks. */
+	members: machineCountsSchema,
+	/** When the oldest update that is in progress began. */
+	rolloutSince: timeSchema.nullable(),
+});
+/** The machines of the roster, by state. */
+export type FleetCounts = z.output<typeof fleetSchema>;
+
 const reportSchema = z
 	.object({
 		format: z.literal(2, {error: UNKNOWN_FORMAT}),
@@ -278,6 +293,8 @@ const reportSchema = z
 		grantExpiries: z
 			.array(z.object({name: z.string(), expiresAt: timeSchema, hasExpired: z.boolean()}))
 			.optional(),
+		/** Absent if there is neither a follower nor a hook. */
+		fleet: fleetSchema.optional(),
 		mountpoint: pathSchema,
 	})
 	.refine(

@@ -256,7 +256,8 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			getHookTurn: refuse,
 		},
 		memberQueries: {hasHooks: refuse, compareAccounts: refuse, lookUpAccounts: refuse},
-		followers: {list: () => [], listOwn: refuse, exchangeTurns: refuse},
+		followers: {listOwn: refuse, exchangeTurns: refuse},
+		fleet: {list: refuse, forget: refuse, exchange: refuse},
 		hints: {receive: refuse, describe: refuse},
 		grants: {
 			create: refuse,
@@ -264,6 +265,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 			revoke: refuse,
 			revokeExpired: refuse,
 			recordRead: refuse,
+			addContacts: refuse,
 			sync: refuse,
 		},
 		gateway: {claims: () => false, accept: () => undefined, closeAll: () => undefined},

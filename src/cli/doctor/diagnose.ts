@@ -95,6 +95,7 @@ const LOCAL_BACKEND_CHECKS: readonly CheckName[] = [
 	'fuse',
 	'disk',
 	'hekafsd',
+	'followers',
 	'agreement',
 ];
 const CLUSTER_CHECKS = [checkNames, checkRoutes, checkAddressFamily, checkMembers, checkReports];

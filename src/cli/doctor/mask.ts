@@ -92,7 +92,7 @@ export const maskLine = (line: string, options: MaskOptions): string => {
  * program and topic) is preserved. A unit test checks the pattern against the log calls in the sources.
  */
 const FILE_TOPIC_LINE =
-	/^(\S+ (?:\S+ )?[\w.-]+(?:\[\d+\])?: (?:refused|hooks?|validators?|plugins?|heal|(?:cannot repair )?split brain|unknown command)\b).*$/;
+	/^(\S+ (?:\S+ )?[\w.-]+(?:\[\d+\])?: (?:refused|hooks?|validators?|plugins?|heal|(?:cannot repair )?split brain|unknown command|ignoring the roster)\b).*$/;
 /** Matches a relative path, as found in error messages, but not a fraction such as `3/4`. */
 const RELATIVE_PATH = /(?<![\w./:$~-])(?!\d+\/\d)[\w.@+-]+\/[\w.@+/-]*/g;
 

@@ -28,6 +28,7 @@ import {checkUsage} from './observe-usage.ts';
 import {type CheckItem, createFinding, type Finding} from './finding.ts';
 import {type LocalNodeObservation, type Observations} from './observations.ts';
 import {observeDaemon, observeGlusterd, observeSettings} from './observe-daemon.ts';
+import {checkFleet} from './observe-fleet.ts';
 import {type KnownNode, observeMember, probeAddresses} from './observe-members.ts';
 import {observeNetwork} from './observe-network.ts';
 import {checkOwners} from './observe-owners.ts';
@@ -183,6 +184,7 @@ export const runDoctor = async ({socketPath, signal, ...instance}: DoctorOptions
 			: await checkUsage(reports, {state: config.state, socketPath, signal})),
 		daemonItem,
 		...(await checkOwners(report.value, {state: config.state, socketPath, signal})),
+		...(await checkFleet(report.value, {socketPath, signal})),
 		glusterd?.item,
 		keys.value === undefined ? {check: 'keys', text: keys.problem} : keys.value.item,
 		glusterd && credentials && (await checkPeerAddresses(config, self, credentials)),

@@ -19,6 +19,7 @@ import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, HekafsError, EXIT} from '../../system/errors.ts';
+import {parseMode} from '../access-options.ts';
 import {isWithin, toBytePath, type BytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext, confirmByTyping} from '../context.ts';
@@ -40,7 +41,6 @@ import {
 	printWarnings,
 	formatCommandLine,
 	describeTarget,
-	parseMode,
 	requireGranted,
 } from './deploy.ts';
 import {addPlanOptions, type PlanFlags, printProposal} from './diff.ts';

@@ -126,15 +126,6 @@ export const describeTarget = (
 	};
 };
 
-/** Parses `--mode`. @throws HekafsError HEKAFS_USAGE. */
-export const parseMode = (text: string): number => {
-	if (/^0?[0-7]{3}$/.test(text)) return Number.parseInt(text, 8);
-	throw new HekafsError(
-		'HEKAFS_USAGE',
-		`invalid --mode '${text}': expected an octal number from 000 to 0777, such as 0600`,
-	);
-};
-
 /** Prints each warning on one line of standard error. */
 export const printWarnings = ({terminal}: CommandContext, warnings: readonly string[] = []): void => {
 	for (const warning of warnings) terminal.err(`hfs_config: warning: ${warning}\n`);

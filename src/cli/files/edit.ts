@@ -12,6 +12,7 @@ import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {formatStamp} from '../../store/transaction/manifest.ts';
 import {type ExitCode, describeCauses, getErrorCode, HekafsError} from '../../system/errors.ts';
+import {parseMode} from '../access-options.ts';
 import {findCommonAncestor, type BytePath, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type RegisterCommand, type CommandContext} from '../context.ts';
@@ -26,7 +27,6 @@ import {
 	deploy,
 	printWarnings,
 	describeTarget,
-	parseMode,
 	requireGranted,
 } from './deploy.ts';
 import {listIrreversible} from '../../deploy/plan/limits.ts';

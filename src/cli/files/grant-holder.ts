@@ -21,6 +21,7 @@ import {UnpackDirectory} from '../../store/backup/unpack-directory.ts';
 import {type ExitCode, getErrorCode, HekafsError} from '../../system/errors.ts';
 import {getBaseName} from '../../system/util/byte-path.ts';
 import {type CommandContext, type RegisterCommand} from '../context.ts';
+import {currentDirectory} from '../path-argument.ts';
 import {readContent} from '../plugins/validate.ts';
 import {ignoreEvent} from '../terminal.ts';
 import {extractSource, isSourceDirectory, readSourceFile} from './apply-source.ts';
@@ -28,7 +29,6 @@ import {describeLocalUser} from './author.ts';
 import {type DeployFlags, mayRollBack} from './deploy.ts';
 import {type PlanFlags} from './diff.ts';
 import {decodeDrafts, encodeDrafts, LocalEditor} from './editor.ts';
-import {currentDirectory} from './history.ts';
 
 /** The requests that a member may make for each command, besides questions. */
 const REQUESTS: Readonly<Record<string, ReadonlyArray<MemberRequest['kind']>>> = {

@@ -26,6 +26,7 @@ import {
 import {createNodeNamer} from '../find-node.ts';
 import {formatCount, formatSize} from '../../system/util/format.ts';
 import {fetchStatus} from '../inspect/status.ts';
+import {resolveFromDirectory} from '../path-argument.ts';
 import {mayReadPrivate, releasePrivateContent, requireMayReadPrivate} from './private-content.ts';
 
 /** Abbreviates a version's SHA-256 for display. */
@@ -49,38 +50,13 @@ const versionSchema = z.object({
 });
 export type FileVersion = z.infer<typeof versionSchema>;
 
-/** Returns the user's working directory. */
-export const currentDirectory = ({holder}: CommandContext): string | undefined => {
-	try {
-		return holder?.request.cwd ?? process.cwd();
-	} catch {
-		// The directory was removed, perhaps together with the files to restore.
-		return undefined;
-	}
-};
-
-/**
- * Resolves a path argument. Inside the mount, a relative path starts at the working directory; elsewhere, at the root of the filesystem.
- * @param given May end with `@VERSION`.
- * @returns An absolute path, or one relative to the root of the filesystem.
- * @throws HekafsError HEKAFS_USAGE for an empty path; HEKAFS_REFUSED if the user's grant lacks the access.
- */
+/** Like `resolveFromDirectory`, for a command that does not know the mount point. */
 export const resolvePathArgument = async (
 	context: CommandContext,
 	given: string,
-	access: Access = 'inspect',
-): Promise<string> => {
-	if (given === '')
-		throw new HekafsError('HEKAFS_USAGE', 'the path is empty', {
-			remedy: 'Use . for the current directory.',
-		});
-	const cwd = path.isAbsolute(given) ? undefined : currentDirectory(context);
-	const isInTree =
-		cwd !== undefined && `${cwd}/`.startsWith(`${(await fetchStatus(context)).report.mountpoint}/`);
-	const resolved = isInTree ? path.join(cwd, given) : given;
-	if (context.holder !== undefined) confineArgument(context.holder, access, resolved);
-	return resolved;
-};
+	access?: Access,
+): Promise<string> =>
+	resolveFromDirectory(context, given, async () => (await fetchStatus(context)).report.mountpoint, access);
 
 /** An entry of the present tree. Disposal ends the access. */
 interface TreeFile extends Disposable {

@@ -1,8 +1,8 @@
 /** Formats the status report for `hfs_config status`: a summary, a table of nodes, and the open problems. */
-import {type ListedFollower} from '../../delivery/rollout/protocol.ts';
-import {buildNodeRows, summarizeStatus} from '../../cluster/api/page/summary.ts';
+import {type FleetMachine} from '../../delivery/fleet/view.ts';
+import {buildNodeRows, summarizeFleetCounts, summarizeStatus} from '../../cluster/api/page/summary.ts';
 import {type PeerContact} from '../../membership/peer-answer.ts';
-import {type NodeHooks, type StatusReport} from '../../membership/report.ts';
+import {type StatusReport} from '../../membership/report.ts';
 import {detailReasons} from '../../membership/report-text.ts';
 import {describeSpace} from '../../membership/space.ts';
 import {formatAge} from '../../system/util/format-age.ts';
@@ -10,9 +10,10 @@ import {type Cell, renderRows, wrap} from '../../system/util/text-table.ts';
 import {formatCount, formatSize} from '../../system/util/format.ts';
 import {type Colour, type Paint} from '../terminal.ts';
 import {createNodeNamer} from '../find-node.ts';
-import {formatFollowers} from './followers-text.ts';
+import {summarizeFleet} from './fleet-summary.ts';
+import {formatFleet} from './fleet-text.ts';
 
-const FOLLOWERS_SHOWN = 20;
+const FLEET_ROWS_SHOWN = 10;
 
 type SummaryLine = readonly [label: string, text: string, colour?: Colour | undefined];
 
@@ -101,38 +102,6 @@ const formatWriters = (report: StatusReport, paint: Paint): string[] => {
 		: renderRows([header.map(text => ({text, paint: cell => paint('bold', cell)})), ...rows]);
 };
 
-const describeHookState = ({state, release}: NonNullable<NodeHooks['hooks']>[number]): string => {
-	if (state === 'ready') return 'current';
-	if (release === undefined) return state;
-	const verb = {waiting: 'waiting for', running: 'starting', retrying: 'failed on', failing: 'failed on'}[
-		state
-	];
-	return `${verb} ${release.present}${release.hasRestarted ? '; restarted out of turn' : ''}`;
-};
-
-/** Shows for each hook and node the release of the last successful run. */
-const formatReleases = (report: StatusReport, cluster: readonly NodeHooks[], paint: Paint): string[] => {
-	const nameNode = createNodeNamer(report);
-	const all = cluster.flatMap(({hooks}) => hooks ?? []);
-	const rows = [...new Set(all.map(({name}) => name))].toSorted().flatMap(name =>
-		cluster.flatMap(({node, hooks}) => {
-			if (hooks === null) {
-				const hasFailed = all.some(hook => hook.name === name && hook.stoppedBy?.includes(node) === true);
-				return [[name, nameNode(node), '-', '-', hasFailed ? 'failed, and unreachable' : 'unreachable']];
-			}
-			const hook = hooks.find(each => each.name === name);
-			const {running, since} = hook?.release ?? {};
-			return hook === undefined
-				? []
-				: [[name, nameNode(node), running ?? '-', formatTime(since ?? '-'), describeHookState(hook)]];
-		}),
-	);
-	const header = ['HOOK', 'NODE', 'RELEASE', 'SINCE', 'STATE'];
-	return rows.length === 0
-		? []
-		: renderRows([header.map(text => ({text, paint: cell => paint('bold', cell)})), ...rows]);
-};
-
 /**
  * Formats each open problem as `code: description`, followed by its indented remedy.
  * @param width Column at which to wrap.
@@ -148,22 +117,22 @@ export const formatReasons = (report: StatusReport, paint: Paint, width: number)
  * Formats the whole output of `hfs_config status`.
  * @param contacts Version and last contact of the other nodes; empty if they are not available.
  * @param width Column at which to wrap sentences.
- * @param hooks Of all nodes; by default only this node's.
+ * @param machines Undefined for a user who may see only their counts.
  */
 export const formatStatus = (
 	report: StatusReport,
 	contacts: readonly PeerContact[],
 	paint: Paint,
 	width: number,
-	hooks: readonly NodeHooks[] = [{node: report.node.uuid, hooks: report.plugins?.hooks ?? []}],
-	followers: readonly ListedFollower[] = [],
+	machines?: readonly FleetMachine[],
 ): string => {
 	const blocks = [
 		formatSummary(report, paint),
 		report.backend === 'local' ? [] : formatNodes(report, contacts, paint),
 		formatWriters(report, paint),
-		formatReleases(report, hooks, paint),
-		formatFollowers(followers, createNodeNamer(report), paint, FOLLOWERS_SHOWN),
+		...(machines === undefined
+			? [summarizeFleetCounts(report).map(({label, text}) => `${label}: ${text}`)]
+			: formatFleet(summarizeFleet(machines), paint, FLEET_ROWS_SHOWN)),
 		formatReasons(report, paint, width),
 		report.reasons.length === 0 ? [] : [paint('dim', 'For a full diagnosis, run: hfs_config doctor')],
 	].filter(block => block.length > 0);

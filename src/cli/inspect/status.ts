@@ -24,11 +24,13 @@ import {
 	printResult,
 	runQuery,
 } from '../context.ts';
+import {needsMemberError} from '../grant-support.ts';
 import {findStopObstacles} from './ok-to-stop.ts';
-import {type ListedFollower} from '../../delivery/rollout/protocol.ts';
-import {pathToBytes} from '../../system/util/byte-path.ts';
-import {createNodeNamer} from '../find-node.ts';
-import {formatFollowers} from './followers-text.ts';
+import {toJsonText} from '../../cluster/api/responses.ts';
+import {type BytePath, toBytePath} from '../../system/util/byte-path.ts';
+import {toRootRelativePath} from '../../system/util/paths.ts';
+import {resolveFromDirectory} from '../path-argument.ts';
+import {fetchMachines, type StatusView, viewFleet, viewFollowers} from './fleet.ts';
 import {formatStatus} from './status-text.ts';
 import {createPainter} from '../terminal.ts';
 import {realClock, sleep, unrefClock} from '../../system/util/wait.ts';
@@ -97,28 +99,6 @@ const fetchContacts = async (context: CommandContext): Promise<readonly PeerCont
 const fetchClusterHooks = async (context: CommandContext): Promise<readonly NodeHooks[]> =>
 	parseResponse(await runQuery(context, '/v1/hooks'), z.array(nodeHooksSchema));
 
-/** Fetches the followers of all members. Throws as `fetchStatus`. */
-export const fetchFollowers = async (context: CommandContext): Promise<readonly ListedFollower[]> =>
-	// Cast: only root can serve this socket.
-	JSON.parse(await runQuery(context, '/v1/followers')) as readonly ListedFollower[];
-
-/** Handles `--followers`. */
-const listFollowers = async (context: CommandContext): Promise<ExitCode> => {
-	const [{report}, followers] = await Promise.all([fetchStatus(context), fetchFollowers(context)]);
-	const lines = formatFollowers(
-		followers,
-		createNodeNamer(report),
-		createPainter(context.terminal.outColours),
-		Infinity,
-	);
-	const values = followers.map(({directories, mayHaveHooks: _internal, ...rest}) => ({
-		...rest,
-		directories: directories.map(path => pathToBytes(path).toString()),
-	}));
-	printResult(context, {followers: values}, `${lines.join('\n') || 'No follower is connected.'}\n`);
-	return EXIT.ok;
-};
-
 /** Handles `--ok-to-stop`. */
 const checkStop = async (context: CommandContext): Promise<ExitCode> => {
 	// Probes the mount and counts the heals again. Without quorum, there is nothing to count.
@@ -155,34 +135,70 @@ const fetchStatusAsAnyUser = async (context: CommandContext): Promise<FetchedSta
 	}
 };
 
+/** One state of any view of the command. */
 interface RenderedStatus {
-	readonly report: StatusReport;
 	readonly output: string;
+	readonly code: ExitCode;
+	/** Changes only with the state, and not with the ages in the output. */
+	readonly key: string;
 }
 
-const renderStatus = async (context: CommandContext, isWatching: boolean): Promise<RenderedStatus> => {
+/** With --watch, each state is one line, for scripts. */
+const formatJson = (value: object, isWatching: boolean): string =>
+	isWatching ? `${JSON.stringify(value)}\n` : toJsonText(value);
+
+const renderNode = async (context: CommandContext, isWatching: boolean): Promise<RenderedStatus> => {
 	const {report, text} = await fetchStatusAsAnyUser(context);
-	// With --watch, each state is one line, for scripts.
-	if (context.json()) return {report, output: isWatching ? `${JSON.stringify(report)}\n` : text};
+	const state = {code: healthExitCode(report.health), key: changeKey(report)};
+	if (context.json()) return {...state, output: isWatching ? formatJson(report, true) : text};
 	const {outColours, width} = context.terminal;
 	// Only root can ask, and only a hekafsd of this version.
-	const omit = (error: unknown): undefined => {
+	const machines = await fetchMachines(context).catch((error: unknown) => {
 		if (!(error instanceof HekafsError)) throw error;
-	};
-	const [hooks, followers] = await Promise.all([
-		fetchClusterHooks(context).catch(omit),
-		fetchFollowers(context).catch(omit),
-	]);
-	return {
+		return undefined;
+	});
+	const output = formatStatus(
 		report,
-		output: formatStatus(
-			report,
-			await fetchContacts(context),
-			createPainter(outColours),
-			width,
-			hooks,
-			followers,
-		),
+		await fetchContacts(context),
+		createPainter(outColours),
+		width,
+		machines,
+	);
+	return {...state, output};
+};
+
+interface StatusFlags {
+	readonly watch?: number | true;
+	readonly okToStop?: true;
+	readonly followers?: true;
+	readonly fleet?: true;
+}
+
+const renderStatus = async (
+	context: CommandContext,
+	given: string | undefined,
+	{watch, followers, fleet}: StatusFlags,
+): Promise<RenderedStatus> => {
+	if ((given ?? followers ?? fleet ?? context.holder) === undefined)
+		return renderNode(context, watch !== undefined);
+	const {report} = await fetchStatus(context);
+	const resolve = async (text: string): Promise<BytePath> =>
+		toBytePath(
+			Buffer.from(
+				toRootRelativePath(
+					await resolveFromDirectory(context, text, () => report.mountpoint),
+					report.mountpoint,
+				),
+			),
+		);
+	const within = given === undefined ? undefined : await resolve(given);
+	const {value, text, code}: StatusView = await (followers
+		? viewFollowers(context, within, report)
+		: viewFleet(context, within));
+	return {
+		code,
+		key: JSON.stringify(value),
+		output: context.json() ? formatJson(value, watch !== undefined) : text,
 	};
 };
 
@@ -198,29 +214,30 @@ const changeKey = ({mirror, ...report}: StatusReport): string =>
 
 /**
  * Polls the status and prints every change until interrupted. Errors, such as a stopped hekafsd, are printed like a state.
- * @returns The last report; undefined if the last poll failed.
+ * @returns The exit code of the last state.
  */
 const watchStatus = async (
 	context: CommandContext,
 	intervalMs: number,
-): Promise<StatusReport | undefined> => {
+	render: () => Promise<RenderedStatus>,
+): Promise<ExitCode> => {
 	const {signal, terminal} = context;
 	const redraws = terminal.outIsTerminal && !context.json();
 	let previousKey = '';
-	let last: StatusReport | undefined;
+	let code: ExitCode = EXIT.down;
 	// A function, because the compiler would narrow the property to false inside the loop.
 	const interrupted = (): boolean => signal.aborted;
 	while (!interrupted()) {
 		let output: string;
 		let key: string;
 		try {
-			({report: last, output} = await renderStatus(context, true));
+			({code, key, output} = await render());
 			// A screen is also redrawn when only the ages change.
-			key = redraws ? output : changeKey(last);
+			if (redraws) key = output;
 		} catch (error) {
 			if (interrupted()) break;
 			if (!(error instanceof HekafsError)) throw error;
-			last = undefined;
+			code = EXIT.down;
 			key = output = context.json()
 				? `${JSON.stringify({error: {code: error.code, message: error.message}})}\n`
 				: `hfs_config: ${describeError(error)}\n`;
@@ -232,7 +249,7 @@ const watchStatus = async (
 		}
 		await sleep(realClock, intervalMs, signal).catch(() => undefined);
 	}
-	return last;
+	return code;
 };
 
 const DEFAULT_WATCH_INTERVAL_S = 1;
@@ -242,9 +259,14 @@ export const registerStatus: RegisterCommand = (program, context) => {
 	program
 		.command('status')
 		.description(
-			'Show health, quorum and nodes; needs no root. Exit codes: 0 healthy, 3 degraded, 4 refusing writes, 5 hekafsd is down',
+			'Show health, quorum, nodes and rollouts; needs no root. Exit codes: 0 healthy, 3 degraded, 4 refusing writes, 5 hekafsd is down',
 		)
+		.argument('[path]', 'like --fleet, for the machines that use this path')
 		.option('--json', 'print the status report as JSON')
+		.option(
+			'--fleet',
+			'show which machines run which deployment; exits with 3 unless all are current; needs root or a grant',
+		)
 		.option(
 			'--watch [s]',
 			`poll every S seconds and show each change (default: ${DEFAULT_WATCH_INTERVAL_S})`,
@@ -254,27 +276,28 @@ export const registerStatus: RegisterCommand = (program, context) => {
 			'--ok-to-stop',
 			'exit with 0 if quorum, heals and rollouts allow a reboot of this node now, and otherwise with 6; needs root',
 		)
-		.option('--followers', 'list all followers, with their releases and hooks; needs root')
+		.option('--followers', 'list all followers, with their deployments and hooks; needs root or a grant')
 		.addHelpText(
 			'after',
-			'\nExamples: use it in a health check; follow a repair\n  hfs_config status --json | jq -r .health\n  hfs_config status --watch',
+			'\nExamples: use it in a health check; follow a repair; check a rollout\n  hfs_config status --json | jq -r .health\n  hfs_config status --watch\n  hfs_config status nginx',
 		)
 		.action(
-			context.wrapAction(async (options: {watch?: number | true; okToStop?: true; followers?: true}) => {
-				if (options.okToStop && options.watch !== undefined)
+			context.wrapAction(async (given: string | undefined, flags: StatusFlags) => {
+				const {okToStop, watch, followers, fleet} = flags;
+				if (okToStop && context.holder !== undefined) throw needsMemberError('status --ok-to-stop');
+				if (okToStop && watch !== undefined)
 					throw new HekafsError('HEKAFS_USAGE', 'give either --ok-to-stop or --watch');
-				if (options.followers && (options.okToStop ?? options.watch) !== undefined)
-					throw new HekafsError('HEKAFS_USAGE', 'give --followers without --ok-to-stop and --watch');
-				if (options.followers) return listFollowers(context);
-				if (options.okToStop) return checkStop(context);
-				if (options.watch === undefined) {
-					const {report, output} = await renderStatus(context, false);
-					context.terminal.out(output);
-					return healthExitCode(report.health);
-				}
-				const seconds = options.watch === true ? DEFAULT_WATCH_INTERVAL_S : options.watch;
-				const last = await watchStatus(context, seconds * 1000);
-				return last === undefined ? EXIT.down : healthExitCode(last.health);
+				if (followers && (okToStop ?? watch ?? fleet) !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', 'give --followers without --ok-to-stop, --watch and --fleet');
+				if (okToStop && (given ?? fleet) !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', 'give --ok-to-stop without a path and --fleet');
+				if (okToStop) return checkStop(context);
+				const render = async (): Promise<RenderedStatus> => renderStatus(context, given, flags);
+				if (watch !== undefined)
+					return watchStatus(context, (watch === true ? DEFAULT_WATCH_INTERVAL_S : watch) * 1000, render);
+				const {output, code} = await render();
+				context.terminal.out(output);
+				return code;
 			}),
 		);
 };

@@ -8,11 +8,9 @@ import {
 	MAX_GRANT_ITEMS,
 } from '../../cluster/api/grants-protocol.ts';
 import {formatCredential, parseGrantToken} from '../../grants/credential.ts';
-import {type Grant} from '../../grants/grant.ts';
 import {fullPath} from '../../store/tree/scan.ts';
 import {displayPath} from '../../system/util/display-path.ts';
 import {EXIT, HekafsError} from '../../system/errors.ts';
-import {lookUpAccount} from '../../system/util/accounts.ts';
 import {type BytePath, listAncestors, toBytePath} from '../../system/util/byte-path.ts';
 import {excludeFromEtckeeper} from '../../system/util/etckeeper.ts';
 import {formatAge} from '../../system/util/format-age.ts';
@@ -26,9 +24,10 @@ import {
 	type RegisterCommand,
 	runOperation,
 } from '../context.ts';
+import {parseOwner} from '../access-options.ts';
 import {findLoginUser} from '../files/author.ts';
 import {resolvePathArgument} from '../files/history.ts';
-import {parseExpiry} from '../files/past-time.ts';
+import {parseDuration, parseExpiry} from '../files/past-time.ts';
 import {fetchStatus} from '../inspect/status.ts';
 import {createPainter} from '../terminal.ts';
 import {listAccess, type PathAccess, tracePath} from './grant-access.ts';
@@ -45,19 +44,6 @@ const requireName = (name: string): string => {
 	if (GRANT_NAME.test(name)) return name;
 	throw new HekafsError('HEKAFS_USAGE', `invalid name ${JSON.stringify(name)}`, {
 		remedy: 'Use up to 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit.',
-	});
-};
-
-/** Parses `USER[:GROUP]`. The default group is the user's. @throws HekafsError HEKAFS_USAGE */
-const parseOwner = (text: string): Grant['owners'][number] => {
-	const [, user = '', group = ''] = /^([^:]*):?(.*)$/s.exec(text)!;
-	const resolve = (database: 'passwd' | 'group', key: string): string | undefined =>
-		/^\d+$/.test(key) ? key : lookUpAccount(database, key).split(':')[2];
-	const uid = Number(resolve('passwd', user));
-	const gid = Number(group === '' ? lookUpAccount('passwd', user).split(':')[3] : resolve('group', group));
-	if (uid < 0xffff_ffff && gid < 0xffff_ffff) return {uid, gid};
-	throw new HekafsError('HEKAFS_USAGE', `unknown user or group in --owner ${JSON.stringify(text)}`, {
-		remedy: 'Use names that this node knows, or UID:GID.',
 	});
 };
 
@@ -94,8 +80,17 @@ interface CreateOptions {
 	readonly review?: readonly string[];
 	readonly owner?: readonly string[];
 	readonly expires?: string;
+	readonly forgetAfter?: number;
 	readonly ttl: string;
 }
+
+const parseForgetAfter = (text: string): number => {
+	const ms = parseDuration(text);
+	if (ms !== undefined && ms > 0) return ms;
+	throw new HekafsError('HEKAFS_USAGE', `invalid --forget-after '${text}'`, {
+		remedy: 'Give a duration such as 90s, 15m, 2h or 3d.',
+	});
+};
 
 const registerCreate: RegisterCommand = (group, context) => {
 	group
@@ -119,6 +114,11 @@ const registerCreate: RegisterCommand = (group, context) => {
 			collect,
 		)
 		.option('--expires <time>', "when the grant ends: a duration (12h, 90d) or a time ('2030-01-31 12:00')")
+		.option(
+			'--forget-after <duration>',
+			'for short-lived followers: forget one after this time without contact',
+			parseForgetAfter,
+		)
 		.option('--ttl <duration>', 'time until the token expires: 90s, 15m, 2h, 3d', '1h')
 		.addHelpText(
 			'after',
@@ -126,12 +126,15 @@ const registerCreate: RegisterCommand = (group, context) => {
 		)
 		.action(
 			context.wrapAction(async (name: string, options: CreateOptions) => {
-				const {read = [], deploy = [], review = [], owner = [], expires, ttl} = options;
+				const {read = [], deploy = [], review = [], owner = [], expires, forgetAfter, ttl} = options;
 				if (read.length + deploy.length + review.length === 0)
 					throw new HekafsError('HEKAFS_USAGE', 'specify a directory with --read, --deploy or --review');
 				if (owner.length > 0 && deploy.length === 0)
 					throw new HekafsError('HEKAFS_USAGE', '--owner requires --deploy');
+				if (forgetAfter !== undefined && read.length === 0)
+					throw new HekafsError('HEKAFS_USAGE', '--forget-after requires --read');
 				const terms = {
+					forgetAfterMs: forgetAfter,
 					name: requireName(name),
 					owners: owner.map(parseOwner),
 					grantExpiresAt: expires === undefined ? undefined : parseExpiry(expires, Date.now()),
@@ -328,12 +331,29 @@ const registerRevoke: RegisterCommand = (group, context) => {
 		);
 };
 
+const registerForget: RegisterCommand = (group, context) => {
+	group
+		.command('forget')
+		.description('Stop listing a follower that is gone permanently')
+		.argument('<name>', 'a follower, such as web@host1; or a grant, for all its followers that are gone')
+		.addHelpText(
+			'after',
+			'\nExample: after a machine was decommissioned\n  hfs_config grant forget web@host1',
+		)
+		.action(
+			context.wrapAction(async (name: string) => {
+				await runOperation(context, '/v1/grant-forget', {name});
+				return EXIT.ok;
+			}),
+		);
+};
+
 /** Registers `hfs_config grant` and its commands. */
 export const registerGrant: RegisterCommand = (program, context) => {
 	const group = program
 		.command('grant')
 		.description('Let a machine that is not a member read, deploy or review some directories')
 		.helpCommand(false);
-	for (const register of [registerCreate, registerRedeem, registerList, registerRevoke])
+	for (const register of [registerCreate, registerRedeem, registerList, registerForget, registerRevoke])
 		register(group, context);
 };

@@ -9,14 +9,14 @@ import {renderRows, type Cell} from '../../system/util/text-table.ts';
 const heading = (paint: Paint, titles: readonly string[]): Cell[] =>
 	titles.map(text => ({text, paint: t => paint('bold', t)}));
 
-type ReportedHook = PluginsReport['hooks'][number];
+type PluginsHook = PluginsReport['hooks'][number];
 
-const stateCell = (state: ReportedHook['state'], paint: Paint): Cell => ({
+const stateCell = (state: PluginsHook['state'], paint: Paint): Cell => ({
 	text: state,
 	paint: text => paint(state === 'failing' || state === 'retrying' ? 'red' : 'green', text),
 });
 
-const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string[] => {
+const hookRows = (hooks: readonly PluginsHook[], paint: Paint): readonly string[] => {
 	if (hooks.length === 0) return [];
 	const rows = hooks.map(({name, state, patterns, succeeded, failed, last}) => {
 		const [at, code, duration] =

@@ -4,7 +4,8 @@ import {EXIT, HekafsError} from '../../system/errors.ts';
 import {type RegisterCommand} from '../context.ts';
 import {DEFAULT_TIMEOUT_MS, hasFailed, parseTimeout, waitForHooks} from '../files/deploy.ts';
 import {findNode, listNodeNames} from '../find-node.ts';
-import {fetchFollowers, fetchStatus} from '../inspect/status.ts';
+import {fetchMachines} from '../inspect/fleet.ts';
+import {fetchStatus} from '../inspect/status.ts';
 
 interface RunHookFlags {
 	readonly all?: boolean;
@@ -39,7 +40,9 @@ export const registerRunHook: RegisterCommand = (program, context) => {
 				const {report} = await fetchStatus(context);
 				const isFollower = name !== undefined && !listNodeNames(report).includes(name.toLowerCase());
 				const follower = isFollower
-					? (await fetchFollowers(context)).findLast(each => each.name === name)
+					? (await fetchMachines(context))
+							.filter(each => each.grant !== null && each.name === name)
+							.sort((a, b) => b.contactMs - a.contactMs)[0]
 					: undefined;
 				const node = name === undefined ? report.node.uuid : (follower?.id ?? (await findNode(name, report)));
 				const request = {run: {hook, isForced}, node: all ? undefined : node, timeoutMs};

@@ -21,7 +21,8 @@ import {
 } from '../context.ts';
 import {scanTarget} from '../../deploy/plan/apply-scan.ts';
 import {planFiles} from '../../deploy/plan/file-plan.ts';
-import {currentDirectory, resolvePathArgument} from '../files/history.ts';
+import {resolvePathArgument} from '../files/history.ts';
+import {currentDirectory} from '../path-argument.ts';
 import {selectValidated, validateProposedTree} from '../../deploy/plan/validate-proposal.ts';
 import {createPlanHost} from '../files/plan-host.ts';
 import {fetchStatus} from '../inspect/status.ts';

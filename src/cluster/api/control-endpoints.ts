@@ -203,8 +203,14 @@ export const CONTROL_ENDPOINTS = {
 	'/v1/contacts': {kind: 'query', handler: 'local.contacts'},
 	/** Lists the `NodeHooks` of all nodes. */
 	'/v1/hooks': {kind: 'query', handler: 'clusterHooks.list'},
-	/** Lists the `ListedFollower`s of all members. */
-	'/v1/followers': {kind: 'query', handler: 'followers.list'},
+	/** Sends one line for each `FleetMachine` of a `FleetQuery`. */
+	'/v1/fleet': {
+		handler: 'fleet.list',
+		request: z.object({
+			within: z.array(bytePath).readonly().optional(),
+			visible: z.array(bytePath).readonly().optional(),
+		}),
+	},
 	/** Lists a `TaskReport` for each background job. */
 	'/v1/tasks': {kind: 'query', handler: 'control.tasks'},
 	/** Sends one line, a `TreeSnapshot`, which is held until the client disconnects. */
@@ -235,6 +241,8 @@ export const CONTROL_ENDPOINTS = {
 	},
 	/** Sends one line for each `GrantRow`. */
 	'/v1/grant-list': {handler: 'grants.list'},
+	/** Takes a follower, or those of a grant, off the roster unless they are connected. */
+	'/v1/grant-forget': {handler: 'fleet.forget', request: z.object({name: nonEmpty})},
 	'/v1/grant-revoke': {handler: 'grants.revoke', request: revocation},
 	/** Not an option of `/v1/grant-revoke`, because 0.6.0 would ignore that, and revoke the current grant. */
 	'/v1/grant-revoke-expired': {handler: 'grants.revokeExpired', request: revocation},

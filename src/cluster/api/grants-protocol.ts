@@ -24,6 +24,8 @@ export const grantSpecSchema = z.object({
 		.readonly(),
 	/** When the grant ends, unlike its token. */
 	grantExpiresAt: timeSchema.optional(),
+	/** A follower leaves the roster after this time without contact. */
+	forgetAfterMs: z.int().min(1).optional(),
 });
 
 const contactSchema = z.object({
@@ -52,6 +54,7 @@ export const grantRowSchema = z.object({
 	createdAt: timeSchema,
 	redeemedAt: timeSchema.nullable(),
 	expiresAt: timeSchema.nullable(),
+	forgetAfterMs: z.int().optional(),
 	/** As far as the members that have responded know. */
 	lastContact: contactSchema.nullable(),
 });

@@ -8,7 +8,7 @@ import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../../fuse/wire/abi.ts';
 import {type ControllerDecision} from '../../heal/decide.ts';
 import {type JournalStats} from '../../store/journal/journal.ts';
 import {type LeaseTable, READ_SOURCES} from '../../store/lease/table.ts';
-import {type StatusReport} from '../../membership/report.ts';
+import {MACHINE_STATES, type StatusReport} from '../../membership/report.ts';
 import {getScrubAgeMs} from '../../membership/scrub-result.ts';
 import {REASON_CODES, type ReasonCode} from '../../membership/catalogue.ts';
 
@@ -297,6 +297,9 @@ const MIRROR_AND_JOURNAL_METRICS: readonly MetricDefinition[] = [
 	),
 	gauge('hekafs_grants_expiring', 'Grants that expire soon', m => countExpiries(m, false)),
 	gauge('hekafs_grants_expired', 'Grants that have expired and are not revoked', m => countExpiries(m, true)),
+	gauge('hekafs_followers', 'Followers of the cluster, by state', ({report}) =>
+		MACHINE_STATES.map(state => ({value: report.fleet?.followers[state] ?? 0, labels: {state}})),
+	),
 	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => sample(m.journal.waiting)),
 	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>
 		sample(m.journal.dropped),

@@ -208,6 +208,12 @@ export const PEER_ENDPOINTS = {
 	},
 	/** Reads the grants again, and reports their last contacts. */
 	'/v1/peer/grants': {handler: 'grants.sync', reply: z.object({contacts: contactsSchema})},
+	/** Stores the sender's last contacts with holders, which must outlast the sender. */
+	'/v1/peer/grant-contacts': {
+		handler: 'grants.addContacts',
+		request: z.object({contacts: contactsSchema}),
+		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: PEER_MAX_BODY_BYTES},
+	},
 	'/v1/peer/purge': {handler: 'purger.releaseCopies', reply: nodeCopiesSchema},
 	'/v1/peer/scrub': {handler: 'scrubber.handleRequest', request: scrubRequestSchema},
 	'/v1/peer/inspect': {

@@ -39,6 +39,7 @@ interface ReportSource {
 		| 'backupAsOf'
 		| 'formerMembers'
 		| 'grantExpiries'
+		| 'fleet'
 	>;
 	/** When the write gate last changed its state. */
 	readonly gateSince: Date;

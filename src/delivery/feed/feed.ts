@@ -5,6 +5,7 @@
  * state includes every change that was complete when it connected, so no member can take it back to an older state. That
  * needs no position, which would reveal the activity in other directories.
  */
+import {LRUCache} from 'lru-cache';
 import {type TreeAccess} from '../../store/tree/reader.ts';
 import {type ChangedPaths, type TreeSource, type TreeWatch} from '../../store/watch/source.ts';
 import {times} from '../../system/times.ts';
@@ -14,6 +15,8 @@ import {type FeedEntry, type FeedManifest, FeedReader, FeedState} from './feed-s
 
 /** A follower with an older version gets all files. */
 const MANIFESTS_MAX = 8;
+/** More than a busy writer causes until a follower reports its release. */
+const RELEASES_MAX = 256;
 
 export interface FeedOptions {
 	readonly source: Pick<TreeSource, 'watch'>;
@@ -41,6 +44,9 @@ export class Feed {
 	#waiters: Array<{resolve: () => void; reject: (error: unknown) => void}> = [];
 	#failingSinceMs: number | undefined;
 	#isStopped = false;
+	#isReading = false;
+	/** The recent releases since the last deployment. */
+	readonly #deployed = new LRUCache<string, true>({max: RELEASES_MAX});
 
 	/** @param findShared See `FeedReader`. */
 	constructor(
@@ -72,8 +78,19 @@ export class Feed {
 		return this.#tasks.clock.now() - (this.#failingSinceMs ?? Infinity) > times.failureGraceMs;
 	}
 
-	hasRelease(release: string | null): boolean {
-		return this.#state?.release === release;
+	/** Whether a release is the last state, and no change is waiting. */
+	isPresentRelease(release: string | null): boolean {
+		return this.#state?.release === release && !this.#isReading && !this.#watch.hasChanges;
+	}
+
+	/** Whether a release has all deployments so far. It may lack later plain writes. */
+	hasDeployments(release: string | null): boolean {
+		return this.#deployed.has(release ?? '') || this.isPresentRelease(release);
+	}
+
+	/** Call when a transaction has changed the directories. The next state includes it. */
+	noteDeployment(): void {
+		this.#deployed.clear();
 	}
 
 	findEntry(path: BytePath): FeedEntry | undefined {
@@ -105,15 +122,19 @@ export class Feed {
 	async #run(): Promise<void> {
 		const waiters = this.#waiters.splice(0);
 		if (waiters.length === 0 && !this.#watch.hasChanges) return;
+		this.#isReading = true;
 		try {
 			const {hasCommit} = await this.#watch.read(async (...args) => this.#read(...args), waiters.length > 0);
 			if (this.#isAhead) this.#publish(hasCommit);
+			this.#deployed.set(this.state.release, true);
 			this.#failingSinceMs = undefined;
 			for (const {resolve} of waiters) resolve();
 		} catch (error) {
 			this.#failingSinceMs ??= this.#tasks.clock.now();
 			for (const {reject} of waiters) reject(error);
 			if (!this.#isStopped) throw error;
+		} finally {
+			this.#isReading = false;
 		}
 	}
 

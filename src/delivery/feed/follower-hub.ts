@@ -7,8 +7,8 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {type Commit, type CommitSource, mergeChanges, type TreeSource} from '../../store/watch/source.ts';
 import {HekafsError, DisclosedError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
-import {type BytePath, findCommonAncestor, isWithin} from '../../system/util/byte-path.ts';
-import {type Task} from '../../system/util/tasks.ts';
+import {type BytePath, findCommonAncestor, isWithin, listOutermost} from '../../system/util/byte-path.ts';
+import {type Task, TaskEvent} from '../../system/util/tasks.ts';
 import {type HookQuestion, identifyFollower} from './protocol.ts';
 import {type FollowerRequest} from '../rollout/endpoints.ts';
 import {encodeNotice} from './feed-state.ts';
@@ -66,6 +66,9 @@ interface KnownFollower {
 	readonly name: string;
 	readonly grant: FollowedGrant;
 	stream: Stream | undefined;
+	/** See `ListedFollower`. */
+	readonly connectedMs: number;
+	hasLeft: boolean;
 	report: Pick<ListedFollower, 'release' | 'problem' | 'hooks' | 'mayHaveHooks'>;
 	/** The size of its largest report. */
 	reportBytes: number;
@@ -84,11 +87,9 @@ export interface FollowerHubOptions extends FeedOptions {
 	readonly recordRead?: (context: FollowerContext) => Promise<void>;
 }
 
-/** Removes the directories that are within another. */
-const listOutermost = (paths: readonly BytePath[]): BytePath[] =>
-	[...new Set(paths)].filter(path => !paths.some(other => other !== path && isWithin(path, other))).sort();
-
 export class FollowerHub {
+	/** Fires when a follower has connected, reported or disconnected. */
+	readonly changed = new TaskEvent();
 	readonly #options: FollowerHubOptions;
 	/** By their directories. */
 	readonly #feeds = new Map<string, {readonly feed: Feed; readonly streams: Set<Stream>; usedMs: number}>();
@@ -175,6 +176,7 @@ export class FollowerHub {
 			shared.usedMs = this.#now();
 			if (follower?.stream === stream)
 				[follower.stream, follower.silentSinceMs] = [undefined, follower.silentSinceMs ?? this.#now()];
+			this.changed.emit();
 		}
 	}
 
@@ -188,7 +190,7 @@ export class FollowerHub {
 
 	/** Records what a follower says about itself. @throws DisclosedError HEKAFS_BUSY */
 	addReport(request: FollowerRequest<'report'>, {grant, machine}: FollowerContext): void {
-		const {instance, answers, ...report} = request;
+		const {instance, answers, isLeaving, ...report} = request;
 		const follower = this.#followers.get(identifyFollower(grant.id, machine, instance));
 		if (follower === undefined) return;
 		const growth = Buffer.byteLength(JSON.stringify(request)) - follower.reportBytes;
@@ -199,6 +201,8 @@ export class FollowerHub {
 			follower.reportBytes += growth;
 		}
 		follower.report = report;
+		follower.hasLeft ||= isLeaving === true;
+		this.changed.emit();
 		for (const {id, answer} of answers) if (follower.answers.has(id)) follower.answers.set(id, answer);
 		follower.silentSinceMs = follower.stream === undefined ? this.#now() : undefined;
 	}
@@ -250,13 +254,18 @@ export class FollowerHub {
 			this.#feeds.delete(key);
 		}
 		const valid = new Set(this.#options.listGrants().map(({id}) => id));
-		for (const {id, grant, stream, silentSinceMs} of this.#followers.values())
-			if (stream === undefined && (!valid.has(grant.id) || nowMs - silentSinceMs! > FORGET_MS))
+		for (const {id, grant, stream, silentSinceMs, hasLeft} of this.#followers.values()) {
+			// A follower that is being restarted returns in time to take part in a deployment.
+			const keepMs = hasLeft ? times.turnLostMs : FORGET_MS;
+			if (stream === undefined && (!valid.has(grant.id) || nowMs - silentSinceMs! > keepMs))
 				this.#followers.delete(id);
+		}
 	}
 
 	#addCommit({id, paths}: Commit): void {
 		if (this.#options.listGrants().length === 0) return;
+		for (const {feed} of this.#feeds.values())
+			if (intersectPaths([...paths.keys()], feed.directories).length > 0) feed.noteDeployment();
 		this.#transactions.set(id, mergeChanges(this.#transactions.get(id), paths));
 	}
 
@@ -297,12 +306,15 @@ export class FollowerHub {
 			name: machine === grant.name ? machine : `${grant.name}@${machine}`,
 			grant,
 			stream,
+			connectedMs: Date.now(),
+			hasLeft: false,
 			report: {release: null, problem: null, hooks: [], ...before?.report, mayHaveHooks: true},
 			reportBytes: before?.reportBytes ?? 0,
 			answers: new Map(),
 			silentSinceMs: undefined,
 		};
 		this.#followers.set(id, follower);
+		this.changed.emit();
 		return follower;
 	}
 
@@ -365,7 +377,16 @@ export class FollowerHub {
 			);
 	}
 
-	#describe({id, name, grant, stream, report, silentSinceMs}: KnownFollower): ListedFollower {
+	#describe({
+		id,
+		name,
+		grant,
+		stream,
+		report,
+		silentSinceMs,
+		connectedMs,
+		hasLeft,
+	}: KnownFollower): ListedFollower {
 		const silenceMs = Math.round(this.#now() - (silentSinceMs ?? this.#now()));
 		// A follower that cannot store its files has no stream between its attempts.
 		const isGone = (stream === undefined && report.problem === null) || silenceMs >= times.turnLostMs;
@@ -378,7 +399,10 @@ export class FollowerHub {
 			member: this.#options.self,
 			goneMs: isGone ? silenceMs : null,
 			progress: stream?.progress,
-			isCurrent: stream?.feed.hasRelease(report.release) === true,
+			isCurrent: stream?.feed.isPresentRelease(report.release) === true,
+			hasDeployments: stream?.feed.hasDeployments(report.release) === true,
+			connectedMs,
+			hasLeft,
 		};
 	}
 }

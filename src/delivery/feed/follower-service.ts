@@ -50,11 +50,6 @@ export class FollowerService {
 		},
 	};
 
-	/** Handles `/v1/followers`. */
-	async list(): ReturnType<FollowerList['list']> {
-		return this.known.list();
-	}
-
 	/** Handles `/v1/peer/followers`. */
 	async listOwn(request: DeliveryBody<'/v1/peer/followers'>): Promise<DeliveryReply<'/v1/peer/followers'>> {
 		return this.known.listOwn(request);

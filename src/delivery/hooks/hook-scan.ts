@@ -9,7 +9,7 @@ import {
 	toBytePath,
 } from '../../system/util/byte-path.ts';
 import {compileGlobs} from '../../system/util/globs.ts';
-import {getLocalLinkTarget, LOCAL_LINK_NAME} from '../../system/util/local-link.ts';
+import {getLocalLinkTarget, LOCAL_LINK_NAME, LOCAL_LINK_PATH} from '../../system/util/local-link.ts';
 import {decodePath, type FileStamps} from './hook-schedule.ts';
 
 /** A name in a directory. */
@@ -66,7 +66,7 @@ const LINKS_MAX = 40;
 const HIDDEN_PATHS: ReadonlySet<string> = new Set(['.hekafs', '.meta', '.glusterfs']);
 
 const VIRTUAL_DIRECTORY = assumeBytePath('.hekafs');
-const LOCAL_LINK = joinPath(VIRTUAL_DIRECTORY, assumeBytePath(LOCAL_LINK_NAME));
+const LOCAL_LINK = assumeBytePath(LOCAL_LINK_PATH);
 
 /** Shows `.hekafs` with only its link `local`, which no listing of the root contains, and hides the other internal paths. */
 const addLocalLink = (tree: HookTree): HookTree => {

@@ -129,6 +129,11 @@ export class HookService {
 		return this.#hooks.all;
 	}
 
+	/** Whether there is a deployment or a state of the tree that the hooks have not seen. */
+	get isScanPending(): boolean {
+		return this.commits.needsScan || this.#recordedEpoch !== this.#options.getEpoch();
+	}
+
 	get problems(): Hooks['problems'] {
 		const scanProblem = {name: HOOKS_FOLDER, problem: this.#problem ?? ''};
 		return this.#problem === undefined || this.all.length === 0
@@ -355,12 +360,14 @@ export class HookService {
 				.result;
 			// Discard the scan if the mount was abandoned in the meantime.
 			if (source.getMount() === mount && this.#watch === watch) {
+				const wasPending = this.isScanPending;
 				const replaced = this.#replacements.update(files, this.isValidated, this.#now());
 				if (epoch > this.#recordedEpoch + 1) for (const hook of this.all) hook.recordGap();
 				this.#recordedEpoch = epoch;
 				this.commits.recordScan(this.all, {stamps, files});
 				this.#hooks.recordScan(stamps, this.#now(), replaced);
 				this.commits.answerQueries(queries, this.all, {files, linked});
+				if (wasPending) this.#options.changed();
 			} else this.#needsScan = true;
 			this.#setProblem(
 				overflow &&

@@ -4,6 +4,7 @@ import {mkdir, open, rename, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import * as z from 'zod';
 import {decodeJson} from '../../membership/decode.ts';
+import {type PluginsReport} from '../../membership/report.ts';
 import {timeSchema} from '../../membership/schema.ts';
 import {getSystemCode} from '../../system/posix/errno.ts';
 import {assumeBytePath, type BytePath} from '../../system/util/byte-path.ts';
@@ -16,6 +17,8 @@ export interface SavedHookState {
 	readonly files: FileStamps;
 	/** When that run began. */
 	readonly succeededAt?: string | undefined;
+	/** The last finished run. */
+	readonly last?: PluginsReport['hooks'][number]['last'] | undefined;
 	/** Whether a run has started since, and has not succeeded. */
 	readonly unfinished?: boolean | undefined;
 	/** See `HookSchedule.unconfirmed`. */
@@ -37,6 +40,7 @@ const stateSchema = z.object({
 				),
 		),
 	succeededAt: timeSchema.optional(),
+	last: z.object({at: timeSchema, exitCode: z.int().nullable(), tookMs: z.int()}).nullish(),
 	unfinished: z.boolean().optional(),
 	unconfirmed: z.array(z.string().transform(assumeBytePath)).optional(),
 	links: z.array(z.string()).optional(),

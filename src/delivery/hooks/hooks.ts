@@ -148,6 +148,7 @@ class Hook {
 		this.#schedule.resume(unconfirmed);
 		this.#hasFailed = saved.unfinished === true;
 		this.#succeededAt = saved.succeededAt;
+		this.#last = saved.last ?? null;
 		this.#links = saved.links;
 		// The unfinished run may have loaded files that have since been reverted.
 		if (this.#hasFailed && unconfirmed.length === 0) this.#schedule.requestRun();
@@ -430,6 +431,7 @@ class Hook {
 		const state: SavedHookState = {
 			files: this.#schedule.lastSuccess,
 			succeededAt: this.#succeededAt,
+			last: this.#last ?? undefined,
 			unfinished: this.#hasFailed || this.#schedule.state === 'running',
 			unconfirmed: [...new Set(this.#schedule.unconfirmed)],
 			links: this.#links,

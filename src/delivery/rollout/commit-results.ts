@@ -34,7 +34,7 @@ export class CommitResults {
 	}
 
 	/** A transaction's paths can arrive in several calls. */
-	addCommit({id, paths}: Commit): void {
+	addCommit({id, paths}: Pick<Commit, 'id' | 'paths' | 'isLocal'>): void {
 		this.#unscanned.set(id, mergeChanges(this.#unscanned.get(id), paths));
 	}
 

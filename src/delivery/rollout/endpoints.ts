@@ -4,6 +4,7 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {MAX_KEYRING_BYTES} from '../../membership/keyring.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {times} from '../../system/times.ts';
+import {rosterEntriesSchema} from '../fleet/protocol.ts';
 import {
 	followerListSchema,
 	followerQuestionSchema,
@@ -45,6 +46,13 @@ export const DELIVERY_ENDPOINTS = {
 		handler: 'followers.exchangeTurns',
 		request: turnRecordsSchema,
 		reply: turnRecordsSchema,
+		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: 64 * 1024},
+	},
+	/** Merges entries of the roster. If `digest` then differs from this node's, the reply has that and all entries. */
+	'/v1/peer/roster': {
+		handler: 'fleet.exchange',
+		request: z.object({entries: rosterEntriesSchema, digest: z.string().optional()}),
+		reply: z.object({entries: rosterEntriesSchema.optional(), digest: z.string().optional()}),
 		maxBodyBytes: {members: MAX_KEYRING_BYTES, others: 64 * 1024},
 	},
 } as const;
@@ -91,6 +99,8 @@ export const FOLLOWER_REQUESTS = {
 	report: followerReportSchema.extend({
 		instance: instanceSchema,
 		answers: z.array(z.object({id: z.string(), answer: hookResultsSchemas.reply})),
+		/** Whether the follower is stopping, and leaves the roster. */
+		isLeaving: z.boolean().optional(),
 	}),
 	turn: z.object({
 		instance: instanceSchema,

@@ -94,8 +94,14 @@ export class FollowerList implements KnownFollowers {
 		);
 	};
 
-	/** Waits until the followers have only the present files at a path. Returns those that may have others. */
-	async listUnpurged(path: BytePath): Promise<readonly string[]> {
+	/**
+	 * Waits until the followers have only the present files at a path. Returns those that may have others.
+	 * @param listAbsent Returns the names of the followers that no member may list any longer.
+	 */
+	async listUnpurged(
+		path: BytePath,
+		listAbsent: () => readonly string[] = () => [],
+	): Promise<readonly string[]> {
 		const {listGrants, listExpiredGrants, tasks} = this.#options;
 		const question = {id: randomUUID(), kind: 'files', path} as const;
 		let followers: readonly ListedFollower[] = [];
@@ -117,8 +123,9 @@ export class FollowerList implements KnownFollowers {
 		const unseen = listGrants().filter(
 			({id, read}) => intersectPaths([path], read).length > 0 && !followers.some(({grant}) => grant === id),
 		);
+		const silent = followers.flatMap(({name, answer}) => (answer === undefined ? [name] : []));
 		return [
-			...followers.flatMap(({name, answer}) => (answer === undefined ? [`the follower ${name}`] : [])),
+			...[...new Set([...silent, ...listAbsent()])].map(name => `the follower ${name}`),
 			...unseen.map(({name}) => `the holders of the grant ${name}, which has no connected follower`),
 			...listExpiredGrants()
 				.filter(({read}) => intersectPaths([path], read).length > 0)

@@ -94,23 +94,29 @@ export const followerQuestionSchema = z.object({
 });
 export type FollowerQuestion = z.output<typeof followerQuestionSchema>;
 
+export const REPORTED_HOOKS_MAX = 64;
+export const SCOPE_PATHS_MAX = 16;
+
+/** HekaFS 0.6.0 sends only the name and the state. */
+const reportedHookSchema = z.object({
+	name: reasonSchema,
+	state: z.enum(['ready', 'waiting', 'running', 'retrying', 'failing', 'unusable']),
+	/** Why it is unusable, or why it waits for an admin. */
+	problem: reasonSchema.optional(),
+	/** The directories of its files. Default: all. */
+	scope: z.array(pathSchema).max(SCOPE_PATHS_MAX).readonly().optional(),
+	/** Whether its service may have started with files on which it has not run. */
+	hasRestarted: z.boolean().optional(),
+});
+export type ReportedHook = z.output<typeof reportedHookSchema>;
+
 /** What a follower says about itself. */
 export const followerReportSchema = z.object({
 	/** As in `FeedHeader`. */
 	release: reasonSchema.nullable(),
 	/** Why it cannot store its files. */
 	problem: reasonSchema.nullable(),
-	hooks: z
-		.array(
-			z.object({
-				name: reasonSchema,
-				state: z.enum(['ready', 'waiting', 'running', 'retrying', 'failing', 'unusable']),
-				/** Why it is unusable. HekaFS 0.6.0 does not send it. */
-				problem: reasonSchema.optional(),
-			}),
-		)
-		.max(64)
-		.readonly(),
+	hooks: z.array(reportedHookSchema).max(REPORTED_HOOKS_MAX).readonly(),
 });
 
 export const followerListSchema = z
@@ -128,6 +134,12 @@ export const followerListSchema = z
 			/** The bytes that its stream has carried while a question has waited behind them. HekaFS 0.6.0 does not send it. */
 			progress: counterSchema.optional(),
 			isCurrent: z.boolean(),
+			/** See `Feed.hasDeployments`. HekaFS 0.6.0 sends neither this nor the next two. */
+			hasDeployments: z.boolean().optional(),
+			/** When its last stream began, in ms since the epoch. */
+			connectedMs: counterSchema.optional(),
+			/** Whether it has said that it is stopping. */
+			hasLeft: z.boolean().optional(),
 			/** Whether `hooks` may be incomplete, because the follower has not reported since it connected. */
 			mayHaveHooks: z.boolean().optional(),
 			answer: hookResultsSchemas.reply.optional(),

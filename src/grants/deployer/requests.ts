@@ -7,7 +7,7 @@ import {type HookReport} from '../../delivery/rollout/hook-reports.ts';
 import {mayQuotePem} from '../../deploy/plan/private-keys.ts';
 import {WITHHELD} from '../../deploy/plan/validate-proposal.ts';
 import {HekafsError} from '../../system/errors.ts';
-import {type BytePath, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
+import {type BytePath, listOutermost, pathToBytes, toBytePath} from '../../system/util/byte-path.ts';
 import {toRootRelativePath} from '../../system/util/paths.ts';
 import {type Access, confinePath, type Grant, isGranted, listGranted} from '../grant.ts';
 import {type CommandSetup} from './protocol.ts';
@@ -34,6 +34,10 @@ const allowRead = <T extends {readonly path: string}>(
 const RULES: {readonly [P in OperationPath]?: (body: ControlBody<P>, scope: HolderScope) => ControlBody<P>} =
 	{
 		'/v1/log': (body, {grant}) => ({...body, within: listGranted(grant, 'inspect')}),
+		'/v1/fleet'({within}, {grant}) {
+			const visible = listOutermost(listGranted(grant, 'inspect'));
+			return {visible, within: within?.map(path => confinePath(grant, 'inspect', path)) ?? visible};
+		},
 		'/v1/history': allowRead,
 		'/v1/version': (body, scope) => ({
 			...allowRead(body, scope),

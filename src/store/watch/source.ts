@@ -1,6 +1,7 @@
 /** The store's interface for its consumers, which need to know nothing of journals, leases, barriers or the mirror. */
 import {type BytePath} from '../../system/util/byte-path.ts';
 import {type TaskEvent} from '../../system/util/tasks.ts';
+import {type TransactionNote} from '../journal/format.ts';
 import {type TreeAccess} from '../tree/reader.ts';
 
 /** The paths that may have changed, each with whether everything below it may have changed too. */
@@ -20,6 +21,9 @@ export const mergeChanges = (
 export interface Commit {
 	readonly id: string;
 	readonly paths: ChangedPaths;
+	readonly note: Pick<TransactionNote, 'verb' | 'top' | 'author' | 'message'>;
+	/** Of its records, in ms since the epoch. */
+	readonly timeMs: number;
 	/** Whether this node has committed the transaction. */
 	readonly isLocal: boolean;
 }

@@ -104,7 +104,8 @@ export class WatchedTree implements TreeSource, CommitSource {
 				undefined,
 				own.map(({operation, path, to}) => [toBytePath(to ?? path!), operation !== 'chmod']),
 			);
-			const commit = {id, paths, isLocal: node === this.#node.self};
+			const [{transaction, timeMs}] = own as [JournalRecord];
+			const commit = {id, paths, note: transaction!, timeMs, isLocal: node === this.#node.self};
 			for (const listener of this.#commitListeners) listener(commit);
 		}
 	}

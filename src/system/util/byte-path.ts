@@ -61,3 +61,10 @@ export const findCommonAncestor = (paths: readonly BytePath[]): BytePath =>
 		while (!isWithin(path, common)) common = getParentPath(common);
 		return common;
 	});
+
+/** Removes the paths that are below another, and sorts the rest. */
+export const listOutermost = (paths: readonly BytePath[]): BytePath[] => {
+	const all = new Set(paths);
+	if (all.has('')) return [''];
+	return [...all].filter(path => !listAncestors(path).some(ancestor => all.has(ancestor))).sort();
+};

@@ -151,7 +151,7 @@ test('a follower switches to a replaced credential, runs no hook for that, and w
 	}
 	const follower = startFollower(t, member.old, scratch, scratch);
 	const describe = async (): Promise<string> =>
-		(await member.followers.list())
+		(await member.followers.known.list())
 			.map(({name, hooks}) => `${name} ${hooks.map(({state}) => state).join()}`)
 			.sort()
 			.join('; ');
@@ -165,7 +165,7 @@ test('a follower switches to a replaced credential, runs no hook for that, and w
 		parallel: 1,
 		changes: [assumeBytePath('web/key')],
 	}))!;
-	const former = (await member.followers.list()).find(({name}) => name === 'old@m')!;
+	const former = (await member.followers.known.list()).find(({name}) => name === 'old@m')!;
 	t.false(states.some(([node]) => node === former.id));
 	await member.revoke('old');
 	// The answer is complete once the hooks have nothing left to do for the file.
@@ -227,7 +227,7 @@ for (const name of ['revoked', 'deployer'])
 		follower.replace(next);
 		await follower.waitForLog(/cannot switch to the grant/);
 		t.deepEqual(follower.read(), FILES);
-		t.like(await member.followers.list(), [{name: 'old@m', goneMs: null}]);
+		t.like(await member.followers.known.list(), [{name: 'old@m', goneMs: null}]);
 		await member.revoke('old');
 		await t.throwsAsync(follower.ended, ERASED);
 	});

@@ -150,6 +150,6 @@ test('a follower converts the directory of 0.6.0 without the cluster, also after
 		t.deepEqual([readTree(directory, ['db', 'web']), follower.copy.findCompleteRelease()], [files, 'old']);
 		await follower.receive('new', {...files, 'web/a': 'file 644 2'});
 		t.is(fs.lstatSync(`${directory}/web`).ino, inode);
-		t.deepEqual(fs.readdirSync(`${directory}/.hekafs`).sort(), ['manifest', 'names', 'status.json']);
+		t.deepEqual(fs.readdirSync(`${directory}/.hekafs`).sort(), ['local', 'manifest', 'names', 'status.json']);
 	}
 });

@@ -58,7 +58,7 @@ for (const tops of [['web'], ['db', 'web']])
 				}
 				t.deepEqual(tree.scan(), NO_DIFFERENCES);
 				t.deepEqual(listNames(`${directory}/.hekafs/staging`), []);
-				t.deepEqual(listMeta(directory), ['manifest', 'names']);
+				t.deepEqual(listMeta(directory), ['local', 'manifest', 'names']);
 				before = after;
 			}
 			tree[Symbol.dispose]();
@@ -267,7 +267,7 @@ test('a follower keeps the directories that a new grant has too, and removes the
 		[fs.readdirSync(`/proc/self/fd/${kept}`).sort(), listMeta(directory)],
 		[
 			['a', 'sub'],
-			['manifest', 'names'],
+			['local', 'manifest', 'names'],
 		],
 	);
 });

@@ -173,8 +173,8 @@ export const renderPage = (state: PageState): string => {
 						<div id="health" aria-live="polite">${new Html(sections.health)}</div>
 						<div id="summary">${new Html(sections.summary)}</div>
 					</section>
-					${section('nodes', 'Nodes', true)}
 					<div id="reasons">${new Html(sections.reasons)}</div>
+					${section('nodes', 'Nodes', true)}
 					${section('activity', 'Last hour')} ${section('details', 'This node')}
 				</main>
 				<footer>

@@ -1,10 +1,10 @@
-/** Renders the sections of the status page, in the layout of `hfs_config status`: summary, nodes, then reasons with remedies. */
+/** Renders the sections of the status page: health, rollout and counts first, then problems and nodes, and identifiers last. */
 import {findIndispensableServers} from '../../../membership/indispensable.ts';
 import {type Reason} from '../../../membership/reason.ts';
 import {type StatusReport} from '../../../membership/report.ts';
 import {type ActivityMinute, HEALTH_LEVELS} from './activity.ts';
 import {type PageState} from './source.ts';
-import {buildNodeRows, countNoun, type StatusNode, summarizeStatus} from './summary.ts';
+import {buildNodeRows, countNoun, type StatusNode, summarizeFleetCounts, summarizeStatus} from './summary.ts';
 import {formatHostPort} from '../../../membership/address.ts';
 
 /** Trusted HTML, which `markup` inserts without escaping. */
@@ -72,9 +72,16 @@ const renderField = (label: string, value: HtmlPart): Html =>
 const renderHealth = ({report}: PageState): Html => {
 	const health = displayedHealth(report);
 	const {symbol, text} = HEALTH[health];
-	return markup`<dl class="health ${health}">
-		${renderField('Health', markup`<span aria-hidden="true">${symbol}</span> ${text}`)}
-	</dl>`;
+	const field = (label: string, style: string, sign: string, value: string): Html =>
+		markup`<dl class="health ${style}">${renderField(label, markup`<span aria-hidden="true">${sign}</span> ${value}`)}</dl>`;
+	const problems = (['behind', 'gone'] as const).filter(state => (report.fleet?.followers[state] ?? 0) > 0);
+	const followers = field(
+		'Followers',
+		'degraded',
+		HEALTH.degraded.symbol,
+		`some are ${problems.join(' or ')}`,
+	);
+	return markup`${field('Health', health, symbol, text)}${problems.length > 0 ? followers : EMPTY}`;
 };
 
 const renderHealProgress = ({report, healsPeak}: PageState): Html => {
@@ -85,11 +92,14 @@ const renderHealProgress = ({report, healsPeak}: PageState): Html => {
 };
 
 const renderSummary = (state: PageState): Html => {
-	const fields = summarizeStatus(state.report).map(({label, text, isCritical}) => {
-		const value = isCritical === true ? markup`<strong class="bad">${text}</strong>` : markup`${text}`;
-		return renderField(label, label === 'Heals' ? [value, renderHealProgress(state)] : value);
-	});
-	return markup`<dl>${fields}</dl>`;
+	const lines = [...summarizeFleetCounts(state.report), ...summarizeStatus(state.report)];
+	const fields = lines
+		.filter(({label}) => label !== 'Mount')
+		.map(({label, text, isCritical}) => {
+			const value = isCritical === true ? markup`<strong class="bad">${text}</strong>` : markup`${text}`;
+			return renderField(label, label === 'Heals' ? [value, renderHealProgress(state)] : value);
+		});
+	return fields.length === 0 ? EMPTY : markup`<dl>${fields}</dl>`;
 };
 
 /** The resolution is one minute, because each update of the table clears the reader's text selection. */
@@ -175,6 +185,7 @@ const renderDetails = ({report}: PageState): Html => {
 		renderField('Mirror', describeMirror(report)),
 	];
 	return markup`<dl>
+		${renderField('Mount', summarizeStatus(report).find(({label}) => label === 'Mount')!.text)}
 		${renderField('UUID', markup`<span class="uuid">${report.node.uuid}</span>`)}
 		${renderField('Version', report.version)}
 		${renderField('Gate', markup`${gateState} since ${renderTime(gate.since)}`)}

@@ -1,13 +1,18 @@
 /** Condenses a status report into the summary lines and node rows of the status page and of `hfs_config status`. */
 import {isIP} from 'node:net';
-import {type Member, type StatusReport} from '../../../membership/report.ts';
+import {
+	type FleetCounts,
+	MACHINE_STATES,
+	type Member,
+	type StatusReport,
+} from '../../../membership/report.ts';
 import {describeScrubResult, getScrubAgeMs} from '../../../membership/scrub-result.ts';
 import {hasQuorum} from '../../../membership/server-set.ts';
 import {describeQuota, isNearQuota, QUOTA_REMEDY} from '../../../membership/space.ts';
 import {formatAge} from '../../../system/util/format-age.ts';
 
 export interface StatusLine {
-	readonly label: 'Quorum' | 'Mount' | 'Quota' | 'Heals' | 'Scrub';
+	readonly label: 'Quorum' | 'Mount' | 'Quota' | 'Heals' | 'Scrub' | 'Rollout' | 'Machines';
 	readonly text: string;
 	/** Whether to highlight the line as a problem. */
 	readonly isCritical?: boolean;
@@ -89,6 +94,28 @@ export const summarizeStatus = (report: StatusReport): readonly StatusLine[] =>
 				describeHeals(report),
 				...describeScrub(report),
 			];
+
+/** Formats `28 of 30 current, 1 behind, 1 gone`. */
+export const describeMachineCounts = (counts: FleetCounts['followers']): string => {
+	const total = MACHINE_STATES.reduce((sum, state) => sum + counts[state], 0);
+	const others = MACHINE_STATES.filter(state => state !== 'current' && counts[state] > 0);
+	return [`${counts.current} of ${total} current`, ...others.map(state => `${counts[state]} ${state}`)].join(
+		', ',
+	);
+};
+
+/** Returns the Rollout and Machines lines, which name nothing; none without followers and hooks. */
+export const summarizeFleetCounts = ({fleet}: StatusReport): readonly StatusLine[] => {
+	if (fleet === undefined) return [];
+	const {followers, members, rolloutSince} = fleet;
+	const counts = {...followers};
+	for (const state of MACHINE_STATES) counts[state] += members[state];
+	const rollout = `running since ${rolloutSince?.slice(11, 19)} UTC, ${countNoun(counts.updating, 'machine')} to go`;
+	return [
+		{label: 'Rollout', text: rolloutSince === null ? 'none running' : rollout},
+		{label: 'Machines', text: describeMachineCounts(counts), isCritical: counts.behind + counts.gone > 0},
+	];
+};
 
 /** Prefers a host name, but retains a leading IP address because the reasons use it. */
 const displayName = (uuid: string, addresses: readonly string[]): string => {

@@ -171,7 +171,15 @@ test('skips the GlusterFS checks with a local backend', t => {
 	const self = {...HEALTHY.self, backend: 'local'} as const;
 	const diagnosis = diagnose({...HEALTHY, self, members: asUnobserved('x'), routes: asUnobserved('x')});
 	t.is(diagnosis.result, 'healthy');
-	t.deepEqual(listPassed(diagnosis), ['settings', 'keys', 'fuse', 'disk', 'hekafsd', 'agreement']);
+	t.deepEqual(listPassed(diagnosis), [
+		'settings',
+		'keys',
+		'fuse',
+		'disk',
+		'hekafsd',
+		'followers',
+		'agreement',
+	]);
 });
 
 test('orders causes before consequences', t => {

@@ -24,8 +24,8 @@ const render = (changes: Partial<Observations>, ...local: readonly Finding[]): s
 	formatDiagnosis(diagnose({...HEALTHY, ...changes}, local), createPainter(false), 100);
 
 test('prints one line per check and a summary on a healthy node', t => {
-	t.regex(render({}), /^(\u2713 .+\n){15}\nAll 15 checks passed\.\n$/);
-	t.regex(render({self: {...HEALTHY.self, backend: 'local'}}), /^(\u2713 .+\n){6}\nAll 6 checks passed\.\n$/);
+	t.regex(render({}), /^(\u2713 .+\n){16}\nAll 16 checks passed\.\n$/);
+	t.regex(render({self: {...HEALTHY.self, backend: 'local'}}), /^(\u2713 .+\n){7}\nAll 7 checks passed\.\n$/);
 });
 
 test('marks problems, warnings and incomplete checks, with details below each check', t => {
@@ -36,7 +36,7 @@ test('marks problems, warnings and incomplete checks, with details below each ch
 	);
 	t.regex(text, /^\u26A0 Mounts\n {4}mount-leftover: /m);
 	t.regex(text, /^\? Routes to other nodes\n {4}Not checked: routes: timed out\n/m);
-	t.regex(text, /\n12 of 15 checks passed; 1 problem, 1 warning, 1 incomplete check\.\n$/);
+	t.regex(text, /\n13 of 16 checks passed; 1 problem, 1 warning, 1 incomplete check\.\n$/);
 });
 
 test('does not mark a check as passed if its findings are suppressed by their root cause', t => {

@@ -23,7 +23,7 @@ test("a holder's command reaches no further endpoint of the control socket", t =
 	};
 	t.is(
 		Object.keys(CONTROL_ENDPOINTS).filter(isReachable).sort().join(' ').replaceAll('/v1/', ''),
-		'accounts commit has-hooks history hook-results log mirror-coverage past-tree peer-validators record-read validate-tree version',
+		'accounts commit fleet has-hooks history hook-results log mirror-coverage past-tree peer-validators record-read validate-tree version',
 	);
 });
 

@@ -51,11 +51,11 @@ test('escapes interpolated text, but not nested markup', t => {
 const tableRows = (html: string): string[] =>
 	[...html.matchAll(/<tr>.*?<\/tr>/g)].map(([row]) => stripTags(row));
 
-test('shows health, quorum, mount, heals, nodes and reasons in that order', t => {
+test('shows health, quorum, heals, reasons, nodes and identifiers in that order', t => {
 	const main = stripTags(/<main>.*<\/main>/s.exec(renderPage(DEGRADED))![0]);
 	t.regex(
 		main,
-		/^Health ! degraded \(writes allowed\) Quorum 2 of 3 servers up, 2 needed Mount \/etc\/hekafs, epoch 3 Heals 12 pending.* Nodes .* Problems server-down: config server h3 is down run systemctl start hekafsd there /,
+		/^Health ! degraded \(writes allowed\) Quorum 2 of 3 servers up, 2 needed Heals 12 pending.* Problems server-down: config server h3 is down run systemctl start hekafsd there Nodes .* Mount \/etc\/hekafs, epoch 3 UUID /,
 	);
 	t.true(renderSections(DEGRADED).reasons.includes('<code>systemctl start hekafsd</code>'));
 });
@@ -65,10 +65,7 @@ test('shows no reasons while healthy', t => {
 	t.is(stripTags(health), 'Health \u2713 healthy');
 	t.is(reasons, '');
 	t.is(title, 'alpha: healthy · HekaFS');
-	t.is(
-		stripTags(summary),
-		'Quorum 2 of 2 servers up, alpha needed Mount /etc/hekafs, epoch 1 Heals none pending',
-	);
+	t.is(stripTags(summary), 'Quorum 2 of 2 servers up, alpha needed Heals none pending');
 });
 
 test('lists each node once, by host name, with role, state, version and last contact', t => {
@@ -118,16 +115,32 @@ test('shows lost quorum, unknown heals and paused writes', t => {
 	const refusing = {...DEGRADED.report, health: 'refusing', gate, servers, heals: null} as const;
 	const closed = renderSections({...DEGRADED, report: refusing, markers: undefined});
 	t.regex(stripTags(closed.health), /refusing writes/);
-	t.regex(stripTags(closed.summary), /^Quorum lost: 1 of 3 servers up, 2 needed .* Heals unknown$/);
+	t.regex(stripTags(closed.summary), /^Quorum lost: 1 of 3 servers up, 2 needed Heals unknown$/);
 	t.notRegex(closed.nodes, /marker missing/);
 	t.regex(stripTags(closed.details), /Gate closed since 2026-01-02 03:03:00 UTC/);
 	const switching = {...refusing, gate: {...gate, state: 'switching'}} as const;
 	t.regex(stripTags(renderSections({...DEGRADED, report: switching}).health), /writes paused/);
 });
 
+test('shows the followers in trouble and the running rollout directly after the health', t => {
+	const followers = {current: 25, updating: 3, behind: 0, gone: 1};
+	const fleet = {
+		followers,
+		members: {...followers, current: 1, updating: 0, gone: 0},
+		rolloutSince: REPORT.time,
+	};
+	const {health, summary} = renderSections({...STATE, report: {...REPORT, fleet}});
+	t.regex(stripTags(health), /healthy Followers ! some are gone$/);
+	t.regex(
+		stripTags(summary),
+		/^Rollout running since \S+ UTC, 3 machines to go Machines 26 of 30 current, 3 updating, 1 gone Quorum /,
+	);
+});
+
 test('omits quorum, heals and the node table for a local backend', t => {
 	const {summary, nodes, details} = renderSections({...STATE, report: {...REPORT, backend: 'local'}});
-	t.is(stripTags(summary), 'Mount /etc/hekafs, local directory (not replicated)');
+	t.is(summary, '');
+	t.regex(stripTags(details), /^Mount \/etc\/hekafs, local directory \(not replicated\) /);
 	t.deepEqual(tableRows(nodes), []);
 	t.false(details.includes('Brick'));
 });
