@@ -90,7 +90,9 @@ nativeTest(
 		const members = hosts.slice(0, 3);
 		for (const host of members) cluster.daemon(host).signal('SIGTERM');
 		await Promise.all(members.map(async host => cluster.daemon(host).exited));
-		await Promise.all(members.map(async host => cluster.start(host)));
+		await cluster.start(h3.host);
+		t.notRegex(await run(h3, 'hfs_config grant list'), /never/, 'a contact outlasts its member');
+		await Promise.all([h1, h2].map(async ({host}) => cluster.start(host)));
 		for (const host of members) await waitForSentinel(host, 'healthy', true);
 		await checkViews(h3);
 		t.regex(await run(h1, 'hfs_config plugins'), /^haproxy +ready .* \d{4}-\d\d-\d\dT/m);

@@ -84,7 +84,8 @@ const createFleet = (
 		hooks: cluster.plugins.hooks,
 		events: [hub.changed, cluster.pluginsChanged, registry.changed, node.gateChanged],
 		listFollowers: async () => hub.list(),
-		listPeers: () => listPeers(dependencies),
+		// A clone would report the followers of its original as lost.
+		listPeers: () => (dependencies.machine.suspension === undefined ? listPeers(dependencies) : []),
 		isMember: uuid => uuid === node.self || keys.keyring.findValidKeys(uuid).length > 0,
 		hasResponded: member => discovery.members().find(({uuid}) => uuid === member)?.answers,
 		findGrant(id) {

@@ -1,5 +1,7 @@
 /** Fills in a template from one committed state of a member's mount, a follower's directory or a checkout. */
 import {readFileSync} from 'node:fs';
+import * as z from 'zod';
+import {decodeJson} from '../../membership/decode.ts';
 import {HekafsError} from '../../system/errors.ts';
 import {ignoreSystemError} from '../../system/posix/errno.ts';
 import {pollUntil} from '../../system/util/wait.ts';
@@ -26,13 +28,15 @@ export interface RenderedTemplate {
 	readonly inputs: readonly string[];
 }
 
+const statusSchema = z.object({release: z.string().nullable(), isUpdating: z.boolean().optional()});
+
 /** Returns a follower's release; null while its files are none; undefined for any other tree. */
 const readRelease = (root: string): string | null | undefined => {
-	const text = ignoreSystemError(() => readFileSync(`${root}/.hekafs/status.json`, 'utf8'));
-	if (text === undefined) return undefined;
-	// Cast: the follower writes this file (docs/guides/FOLLOWER.md).
-	const {release, isUpdating} = JSON.parse(text) as {release: string | null; isUpdating?: boolean};
-	return isUpdating === true ? null : release;
+	const bytes = ignoreSystemError(() => readFileSync(`${root}/.hekafs/status.json`));
+	if (bytes === undefined) return undefined;
+	// A power cut can leave the file empty.
+	const status = decodeJson(bytes, statusSchema, Infinity);
+	return status.ok && status.value.isUpdating !== true ? status.value.release : null;
 };
 
 /**

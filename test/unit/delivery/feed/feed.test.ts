@@ -396,6 +396,28 @@ test('a follower is asked about a transaction only if that has changed its direc
 	t.not(questions![0]!.id, 'second');
 });
 
+test('a follower has the deployments of the release that it reports, also beside later plain writes', async t => {
+	const {member, signal} = startMember(t, {web: 'directory 755', 'web/a': 'file 644 1'});
+	const {next} = follow(t, member, ['web'], signal);
+	const report = async (release: string) => {
+		member.hub.addReport(
+			{instance: 'i', release, problem: null, hooks: [], answers: []},
+			makeContext(['web'], signal, 'm'),
+		);
+		return (await member.hub.list())[0];
+	};
+	const first = (await next()).release;
+	member.write({'web/a': 'file 644 2'});
+	t.like(await report(first), {isCurrent: false, hasDeployments: true});
+	const second = (await next()).release;
+	fs.writeFileSync(join(member.root, 'web/a'), 'deployed');
+	member.record('web/a', {transaction: {id: 'd'}});
+	member.deliver();
+	t.like(await report(second), {isCurrent: false, hasDeployments: false}, 'before the member has read it');
+	t.like(await report((await next()).release), {isCurrent: true, hasDeployments: true});
+	t.like(await report(second), {hasDeployments: false});
+});
+
 test('a deployment waits for a follower that has yet to report its hooks', async t => {
 	const {member, signal} = startMember(t, {web: 'directory 755'});
 	const followers = {...NO_FOLLOWERS, list: async () => member.hub.list()};
