@@ -386,9 +386,8 @@ nativeTest(
 		const readRuns = async (): Promise<string[]> =>
 			Promise.all(cluster.lab.hosts.map(async host => host.readFile('/run/first-runs')));
 		const readRollout = async (): Promise<string> => (await h2.hfs(['status', 'first'])).stdout;
-		const allCurrent = /^Machines: 3 of 3 current\n.*\nfirst +3 of 3 +\w{12} .* root@h1 apply\n$/;
 		t.deepEqual(await deploy('1'), ALL_OK);
-		t.regex(await readRollout(), allCurrent);
+		t.regex(await readRollout(), /^first +3 of 3 .* no deployment$/m, 'apply had nothing to change');
 		t.like(await h2.hfs(['status', '--ok-to-stop']), {exitCode: 0});
 
 		t.deepEqual(await deploy('bad'), ['failed', 'not run', 'not run']);
@@ -397,7 +396,7 @@ nativeTest(
 		await runHfsConfig(h1, 'reload');
 		await waitForReasonLine(h1, 'rollout-stopped');
 		t.deepEqual(await deploy('1'), ALL_OK);
-		t.regex(await readRollout(), allCurrent);
+		t.regex(await readRollout(), /^Machines: 3 of 3 current\n.*\nfirst +3 of 3 +\w{12} .* root@h1 apply\n$/);
 		const runs = await readRuns();
 		t.is(runs[0], '1 own\n1 own\n', 'the service may have restarted with the bad release');
 		t.is(runs.filter(each => each === '1 own\n1 own\n').length, 2, 'so may that of any other node');

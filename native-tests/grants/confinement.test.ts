@@ -1,6 +1,7 @@
 /** What the key of a grant can reach on a config server, and what it outlives. */
 import {fileURLToPath} from 'node:url';
 import {ROOT, runHfsConfig, waitForSentinel} from '../support/cluster/cluster.ts';
+import {HFS_CONFIG} from '../support/cluster/grants.ts';
 import {listMirroredTree, makeVariedTree, waitForReasonLine} from '../support/cluster/recovery.ts';
 import {sharedCluster} from '../support/cluster/shared-cluster.ts';
 import {stopHekafsd} from '../support/lab/host-daemons.ts';
@@ -60,6 +61,9 @@ nativeTest(
 			await createGrant(host, 'gone', '--read', 'tenants'),
 		];
 		await runHfsConfig(host, 'grant', 'revoke', 'gone');
+		await using dead = await host.spawn([...HFS_CONFIG, 'follow', '/srv/dead'], kept.env);
+		await dead.waitForOutput(/following/);
+		dead.signal('SIGKILL');
 		await runHfsConfig(host, 'rotate-key');
 		await listMirroredTree([host]);
 		await stopHekafsd(cluster.daemon(host));
@@ -68,6 +72,7 @@ nativeTest(
 		await waitForReasonLine(host, 'brick-down');
 		await runHfsConfig(host, 'recover', '--yes');
 		await waitForSentinel(host, 'healthy', true);
+		t.regex(await runHfsConfig(host, 'status'), /^kept@h1 +gone /m);
 		const fetched = await host.hfs(['follow', '/srv/copy', '--once'], kept);
 		t.is(await host.readFile('/srv/copy/tenants/acme/uid'), 'one\n', fetched.stderr);
 		t.regex((await host.hfs(['log'], revoked)).stderr, /the grant gone was revoked/);

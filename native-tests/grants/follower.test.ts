@@ -146,9 +146,12 @@ nativeTest(
 				what: 'the follower has the protection of the root',
 			});
 		}
-		await waitFor(async () => /^a@h1 +h1 +[\da-f]{12} +current$/m.test(await runHfsConfig(host, 'status')), {
-			what: 'status shows the follower',
-		});
+		await waitFor(
+			async () => /^a@h1 +h1 +[\da-f]{12} +current$/m.test(await runHfsConfig(host, 'status', '--followers')),
+			{
+				what: 'status shows the follower',
+			},
+		);
 
 		await host.shell(`rm ${ROOT}/web/sub/file`);
 		await runHfsConfig(host, 'purge', 'web/sub', '--yes');

@@ -179,6 +179,10 @@ soakTest(
 			await assertUndo(t, h3, h1, at);
 			await assertRollout(t, h1, hosts, 'by-new-member');
 			await assertRollout(t, h2, hosts, 'by-old-member');
+			t.regex(
+				await sh(h1, 'hfs_config status --followers'),
+				/^new@h3 .* \w{12} +current\nold@h3 .* \w{12} +current$/m,
+			);
 
 			// The quorum then has a server of each version (ADR-0100).
 			await sh(h2, 'pid=$(cat /run/hekafs/hekafsd.pid); kill $pid; tail --pid=$pid -f /dev/null');
