@@ -34,21 +34,21 @@ type TreeValue = string | DirectoryValue | undefined;
 export const listIfDirectory = (value: unknown): unknown =>
 	value instanceof DirectoryValue ? [...value] : value;
 
-/** Removes a byte order mark, and converts Windows line ends. @throws HekafsError HEKAFS_REJECTED */
+/** Removes a byte order mark, and converts the line ends of other systems. @throws HekafsError HEKAFS_REJECTED */
 export const decodeText = ({path, content}: TemplateInput & {kind: 'file'}): string => {
 	if (!isUtf8(content) || content.includes(0))
 		throw new HekafsError('HEKAFS_REJECTED', `${JSON.stringify(path)} is not text in UTF-8`);
-	return new TextDecoder().decode(content).replaceAll('\r\n', '\n');
+	return new TextDecoder().decode(content).replaceAll(/\r\n?/g, '\n');
 };
 
 /** Hidden files and editors' backups, which no loop should include. */
 const UNLISTED = /^\.|~$|^#.*#$/s;
 
-/** Returns the value of a path. A file loses its final line ends, as in the shell's `$(cat FILE)`. */
+/** Returns the value of a path. A file loses its final white space, which editors do not show. */
 export const readValue = (inputs: TemplateInputs, path: string): TreeValue => {
 	const input = inputs.find(path);
 	if (input === undefined) return undefined;
-	if (input.kind === 'file') return decodeText(input).replace(/(?<!\n)\n+$/, '');
+	if (input.kind === 'file') return decodeText(input).trimEnd();
 	const directory = new DirectoryValue();
 	for (const name of input.names) {
 		let value: TreeValue;

@@ -10,7 +10,7 @@ import {makeScratch} from '../../../support/follower-trees.ts';
 
 const FILES = {
 	'lb/backends/b': 'two\n',
-	'lb/backends/a': 'one\n\n',
+	'lb/backends/a': 'one \r \n\n',
 	'lb/backends/10': 'ten',
 	'lb/backends/.a.swp': '\0',
 	'lb/backends/a~': 'old',
