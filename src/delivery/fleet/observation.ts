@@ -1,6 +1,6 @@
 /** Derives a machine's entry in the roster from what a member sees of it. Pure. */
 import {type BytePath, listOutermost} from '../../system/util/byte-path.ts';
-import {type ListedFollower, type ReportedHook} from '../rollout/protocol.ts';
+import {type ListedFollower, MAX_REASON_CHARS, type ReportedHook} from '../rollout/protocol.ts';
 import {intersectPaths} from '../rollout/turn-table.ts';
 import {type DeploymentLog} from './deployment-log.ts';
 import {type RosterEntry} from './protocol.ts';
@@ -38,7 +38,7 @@ const findLag = (
 	const describe = ({name, state, problem: cause, hasRestarted}: ReportedHook): string =>
 		`hook ${name} ${HOOK_STATES[state as keyof typeof HOOK_STATES]}${cause === undefined ? '' : `: ${cause}`}${hasRestarted === true ? '; restarted out of turn' : ''}`;
 	return {
-		cause: [...(isCurrent ? [] : [LACKS_FILES]), ...busy.map(describe)].join(', '),
+		cause: [...(isCurrent ? [] : [LACKS_FILES]), ...busy.map(describe)].join(', ').slice(0, MAX_REASON_CHARS),
 		isFailure: busy.some(each => each.problem !== undefined || ['retrying', 'failing'].includes(each.state)),
 		isOfHooks: busy.length > 0,
 	};

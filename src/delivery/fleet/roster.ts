@@ -29,6 +29,20 @@ interface RosterGrant {
 	readonly forgetAfterMs: number | undefined;
 }
 
+const ABSENT_TEXT_CHARS = 100;
+
+/** The hub limits the reports of connected followers only. Without this, a holder could fill the roster over time. */
+const shorten = (entry: Omit<RosterEntry, 'version'>): Omit<RosterEntry, 'version'> => ({
+	...entry,
+	release: entry.release?.slice(0, ABSENT_TEXT_CHARS) ?? null,
+	problem: entry.problem?.slice(0, ABSENT_TEXT_CHARS) ?? null,
+	hooks: [],
+	directories: entry.directories.map(({lag, ...rest}) => ({
+		...rest,
+		lag: lag && {...lag, cause: lag.cause.slice(0, ABSENT_TEXT_CHARS)},
+	})),
+});
+
 export class Roster {
 	/** Counts the changes, apart from those of `contactMs`. */
 	revision = 0;
@@ -155,7 +169,8 @@ export class Roster {
 		return known.member === member && known.presence === 'connected';
 	}
 
-	#put(state: Omit<RosterEntry, 'version'>, nowMs: number): void {
+	#put(given: Omit<RosterEntry, 'version'>, nowMs: number): void {
+		const state = given.presence === 'connected' ? given : shorten(given);
 		const known = this.#entries.get(state.id);
 		if (
 			known !== undefined &&

@@ -4,7 +4,7 @@ import {sanitizeText} from '../../membership/decode.ts';
 import {counterSchema, nodeUuidSchema} from '../../membership/schema.ts';
 import {assumeBytePath} from '../../system/util/byte-path.ts';
 
-const MAX_REASON_CHARS = 500;
+export const MAX_REASON_CHARS = 500;
 
 // Control characters from a peer must not reach logs or terminals.
 export const reasonSchema = z.string().transform(text => sanitizeText(text, MAX_REASON_CHARS));

@@ -203,6 +203,18 @@ test('idle followers add nothing to the exchange of the roster', async t => {
 	t.is(world.sentEntries, 0);
 });
 
+test('a follower that is gone takes little room in the roster, whatever it has reported', async t => {
+	const {members, connect, list} = createCluster(t);
+	const text = 'x'.repeat(500);
+	const hooks = Array.from({length: 64}, () => ({name: text, state: 'unusable', problem: text}) as const);
+	connect(1, 0, {release: text, hooks});
+	t.like(await list(1), [{state: 'behind'}]);
+	members[0]!.followers.clear();
+	const machines = await list(1);
+	t.like(machines, [{state: 'gone'}]);
+	t.true(JSON.stringify(machines).length < 1000);
+});
+
 test('the roster has the followers of a member of 0.6.0', async t => {
 	const {members, connect, describe, deploy} = createCluster(t);
 	members[0]!.isOld = true;
