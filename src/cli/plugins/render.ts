@@ -16,6 +16,7 @@ import {type CommandContext, printResult, type RegisterCommand} from '../context
 
 interface RenderFlags extends Omit<DestinationOptions, 'signal'> {
 	readonly root?: string;
+	readonly printPrivate?: boolean;
 	readonly host?: readonly string[];
 	readonly address?: readonly string[];
 }
@@ -93,7 +94,13 @@ const render = async (
 			return;
 		}
 		await checkResult(text, options);
-		if (names.length === 1) printResult(context, {...result, text}, text);
+		if (names.length > 1) return;
+		// A hook that lacks DEST would write the result into the log, and succeed.
+		if (isPrivate && flags.printPrivate !== true)
+			throw new HekafsError('HEKAFS_REFUSED', 'the result has private values, and was not printed', {
+				remedy: 'Give DEST, or add --print-private.',
+			});
+		printResult(context, {...result, text}, text);
 	};
 	for (const name of names)
 		await renderFor(name).catch((error: unknown) => {
@@ -119,6 +126,7 @@ export const registerRender: RegisterCommand = (program, context) => {
 		)
 		.option('--mode <octal>', 'the mode of DEST, such as 0640', parseMode)
 		.option('--owner <user:group>', 'the owner of DEST', parseOwner)
+		.option('--print-private', 'without DEST: print the result even if an input is private')
 		.option('--root <dir>', 'the tree (default: $HEKAFS_ROOT, or the mount point)', parsePath)
 		.option(
 			'--host <name>',

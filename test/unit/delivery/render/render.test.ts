@@ -1,4 +1,4 @@
-import {execFileSync, spawn} from 'node:child_process';
+import {execFileSync, spawn, spawnSync} from 'node:child_process';
 import {once} from 'node:events';
 import * as fs from 'node:fs';
 import {dirname} from 'node:path';
@@ -180,6 +180,20 @@ test('the result of a template is private if a file or directory that it has rea
 		'{% include "lb/backends/a" %}',
 	])
 		t.true(await isPrivate(template), template);
+});
+
+test('render prints a private result only on request', t => {
+	const {root, write} = createTree(t);
+	write('lb/t', '{{ tree.lb.backends.b }}');
+	fs.chmodSync(`${root}/lb/backends/b`, 0o600);
+	const program = `${import.meta.dirname}/../../../../bin/hfs-config.js`;
+	const run = (...args: string[]) =>
+		spawnSync(process.execPath, [program, 'render', 'lb/t', '--root', root, ...args], {encoding: 'utf8'});
+	for (const refused of [run(), run('--json')]) {
+		t.is(refused.status, 6);
+		t.notRegex(refused.stdout + refused.stderr, /two/);
+	}
+	t.like(run('--print-private'), {status: 0, stdout: 'two'});
 });
 
 test('the inputs of a template notice each change of what was read', t => {
